@@ -198,7 +198,7 @@ pub enum SumPurpose {
     Snapshot,
 }
 
-/// The sum of several deltas.
+/// Accumulates several deltas, each with one index segment's changes to the state.
 #[derive(Default)]
 pub(super) struct DeltaSum {
     pub ages: Ages,

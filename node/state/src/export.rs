@@ -262,8 +262,8 @@ impl Export {
         })
     }
 
-    /// Returns the queues that are not restored but contain children or parents of restored jobs. Only joins that a
-    /// parent still waits for are considered.
+    /// Returns the queues that are not restored but contain children or parents of restored jobs. Considers only the
+    /// children for which a parent still waits.
     pub fn relatives(&self) -> BTreeMap<&str, OmittedQueueLinks> {
         let (jobs, queues, mut all) = (
             &self.state.jobs,

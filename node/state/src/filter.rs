@@ -24,8 +24,8 @@ pub enum Filter<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     pub offsets: Range<u64>,
-    /// The address of the record, if it has a row in the topic's table. The reader keeps this copy, because the row is
-    /// deleted when a newer record replaces it.
+    /// The record's address (the index of the log entry that first stored it), if the record has a row in the topic's
+    /// table. The reader keeps this copy, because the row is deleted when a newer record replaces it.
     pub address: Option<u64>,
 }
 

@@ -66,7 +66,7 @@ pub struct Jobs {
     /// topic.
     by_queue: BTreeMap<Arc<str>, u64>,
     by_dead_topic: BTreeMap<Arc<str>, u64>,
-    /// The registers that have work left for later entries.
+    /// The numbers of the registers (one for each queue) that have cleanup work left for later log entries.
     busy: BTreeSet<u64>,
     pub(crate) cards: Cards,
     pub(crate) labels: Labels,
@@ -75,7 +75,8 @@ pub struct Jobs {
     /// A cutoff on the replicated clock: jobs that ended before it are removed before their retention time is over. The
     /// cutoff is moved forward when a disk is nearly full.
     pub(crate) hurry_ms: u64,
-    /// The offsets of the notes that no card needs any more. The current entry deletes these notes.
+    /// The offsets of the notes (stored results, errors and steps) that no card needs any more. The current entry
+    /// deletes these notes.
     pub(crate) unused_notes: Vec<u64>,
     /// The page of cards at which the current entry's erasure continues. See [`crate::State::begin`].
     pub(crate) erasing: Option<PageKey>,

@@ -78,7 +78,7 @@ fn expired(expiry: Expiry) -> PublishOutcome {
 }
 
 impl Case {
-    /// Publishes like [`Self::fill`].
+    /// Creates the fixture, and publishes one record for each character of `keys`, like [`Self::fill`].
     fn new(keys: &str, set: impl FnOnce(&mut GroupChanges)) -> Self {
         let mut case = Self::default();
         case.switch();
@@ -142,7 +142,8 @@ impl Case {
         })
     }
 
-    /// Publishes a record with each letter as its key. `-` stands for no key, and a digit for `n.` and itself.
+    /// Publishes one record for each character of `keys`, with that character as its key. `-` means no key, and a digit
+    /// such as `1` means the key `n.1`.
     fn fill(&mut self, keys: &str) {
         let keyed = |key: char| {
             record(

@@ -26,8 +26,8 @@ use crate::mutant::{self, Mutant};
 /// again, or becomes a dead letter if it has had its last attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transition<'a> {
-    /// An attempt begins. In a NATS consumer, `holder` is 0, and the job is scheduled for redelivery at its deadline
-    /// `due_ms`.
+    /// An attempt begins. A NATS consumer tracks no holders, so there `holder` is 0, and the job is scheduled for
+    /// redelivery at its deadline `due_ms`.
     Delivered {
         delivery: u64,
         holder: u64,
@@ -89,7 +89,7 @@ pub(crate) enum Transition<'a> {
     Excused {
         due_ms: u64,
     },
-    /// The deadline of a job without a holder has passed. The job stops counting as running.
+    /// The deadline has passed for a job that no member or pull holds. The job stops counting as running.
     Overdue,
 
     // The following transitions change where a job waits, or until when.
@@ -101,11 +101,11 @@ pub(crate) enum Transition<'a> {
     },
     /// The job has stored its first step.
     Stepped,
-    /// The job is set aside, because it needs a worker that supports steps and none has room (see [`StepUse::SetAside`]).
-    /// `Recalled` undoes this.
+    /// The job is set aside, because it needs a worker that supports steps and no such worker has free capacity (see
+    /// [`StepUse::SetAside`]). `Recalled` undoes this.
     SetAside,
     Recalled,
-    /// The job is no longer isolated.
+    /// The job is no longer isolated, so it may again share a worker with other jobs.
     Cleared,
     /// The job must wait, because another job holds the lock of the same key.
     Queued,
@@ -115,7 +115,7 @@ pub(crate) enum Transition<'a> {
     },
     /// A sleeping job stops holding the lock of its key, or waiting for that lock.
     Unlocked,
-    /// The job is due, and waits for the turn of its lane.
+    /// The job is due, and waits until its lane is served.
     Ready,
     /// The job is taken away from its holder, or out of its lane's list of due jobs. Nothing else about the job
     /// changes.

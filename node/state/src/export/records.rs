@@ -36,7 +36,7 @@ fn batch_records() -> usize {
     if mutant::has_tiny_steps() { 7 } else { 1_024 }
 }
 
-/// Names a record within its topic.
+/// Identifies a record within its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Address {
     Offset(u64),

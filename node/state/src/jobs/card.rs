@@ -28,7 +28,7 @@ pub(crate) enum Slot {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Card {
-    /// The job's id. Empty if the job was stored before its queue had a register.
+    /// The job's id. Empty if the job was stored before its queue began to keep cards.
     pub id: String,
     /// The cluster time of the enqueue. The card's other dates are milliseconds since this time, which keeps their
     /// encoding short.
@@ -41,8 +41,8 @@ pub(crate) struct Card {
     pub keep_result_ms: u64,
     pub runs: Vec<StoredAttempt>,
     pub end: Option<End>,
-    /// For a job whose delay has ended: `(number of its former delayed slot, milliseconds from the enqueue until it got
-    /// its offset)`.
+    /// For a job whose delay has ended: `(the slot number that its card had while delayed, milliseconds from the
+    /// enqueue until the job got its offset)`.
     pub release: Option<(u64, u64)>,
     pub claim: Option<UniqueClaim>,
     /// The offset of the job's newest dead letter.
@@ -53,7 +53,7 @@ pub(crate) struct Card {
     pub parent: Option<ParentLink>,
 }
 
-/// One attempt.
+/// One attempt to run a job, as stored on the job's card.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredAttempt {
     pub attempt: u64,
@@ -89,7 +89,7 @@ pub(crate) enum Cancellation {
     Plain,
     /// The job with this id has replaced the job before its start.
     ReplacedBy(String),
-    /// The worker shall kill the handler's process. Cards have this variant from log format 6 on.
+    /// The worker must kill the handler's process. Cards have this variant from log format 6 on.
     Kill,
 }
 
@@ -121,7 +121,7 @@ pub enum StoredResult {
     Note(u64),
     /// The result is at this offset of `results.<queue>`, where older libraries expect it. It may have expired.
     Released(u64),
-    /// `results.<queue>` had no room for the result.
+    /// The result was dropped, because storing it in `results.<queue>` would have exceeded a limit.
     NoRoom,
     /// Like `Note`, for a result that is really empty. Otherwise, a note with an empty body only says why the result is
     /// missing. Cards have this variant from log format 6 on.
@@ -133,7 +133,8 @@ pub enum StoredResult {
 pub(crate) struct UniqueClaim {
     /// The digest of the name.
     pub name: (u64, u64),
-    /// The time of the enqueue, by the replicated clock. A job that replaces another job inherits this time.
+    /// When the job was enqueued, by the replicated clock. A job that replaces another job inherits the replaced job's
+    /// value.
     pub series_ms: u64,
     /// From this time on, the job counts as started, so a new job no longer replaces it.
     pub deadline_ms: Option<u64>,
@@ -200,7 +201,8 @@ impl Card {
     /// The maximum number of attempts that a card records: the first one and the last ten.
     pub(crate) const KEPT_RUNS: usize = 11;
 
-    /// Returns a card for a job that was stored before its queue had a register. The job's id and headers are unknown.
+    /// Returns a card for a job that was stored before its queue began to keep cards. The job's id and headers are
+    /// unknown.
     pub(crate) fn of_older_job(date_ms: u64) -> Self {
         Self {
             enqueued_ms: date_ms,
@@ -220,8 +222,11 @@ impl Card {
     }
 
     /// Returns when the job ended, by the replicated clock. Returns `None` if the job is open, or if its card is still
-    /// needed. That is so for a dead job (an operator may inspect it), for a child whose parent needs it, and for a
-    /// cancelled job that still runs (it must keep its unique name).
+    /// needed. A card is needed in three cases:
+    ///
+    /// - The job is dead, and an operator may inspect it.
+    /// - The job is a child whose parent needs it.
+    /// - The job is cancelled but still runs, so it must keep its unique name.
     pub(crate) fn finished_ms(&self) -> Option<u64> {
         let end = self.end.as_ref()?;
         let is_needed = self.claim.is_some() || self.parent.is_some_and(|link| link.is_kept);

@@ -200,7 +200,8 @@ impl Consumer {
         }
         if !is_group {
             // Reset the backlog's position to `plan.next`, because the calls of `take` may have advanced it too far.
-            // That happens if a node has given back an unsent message of an earlier consumer with the same name.
+            // That happens if a node has returned an unsent message that belonged to a deleted consumer with the same
+            // name.
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;
@@ -302,7 +303,8 @@ impl Consumer {
         self.backlog.release_lanes(context.now_ms, steps)
     }
 
-    /// Returns the offset of the first isolated job that is due, if the limits let it start.
+    /// Returns the offset of the first due job that is isolated (must run alone, because it has crashed workers), if
+    /// the limits let it start.
     fn next_isolated(&mut self, context: &Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
         loop {
@@ -339,7 +341,7 @@ impl Consumer {
         room.for_lanes(self.load(), self.definition.max_pending)
     }
 
-    /// Returns whether the consumer must deliver nothing.
+    /// Returns whether the consumer is paused or deferred, and so must deliver nothing.
     pub(crate) fn is_halted(&self, now_ms: u64) -> bool {
         (self.definition.settings.paused && !mutant::is_broken(Mutant::PauseIgnored))
             || self.deferred_until_ms(now_ms).is_some()

@@ -1,4 +1,5 @@
-//! Keeps a consumer's ledger up to date, and reports which records the consumer no longer needs.
+//! Keeps a consumer's ledger (its counts of ended jobs) up to date, and reports which records the consumer no longer
+//! needs.
 
 use wiber_protocol::{
     jobs::{JobCounts, JobState},
@@ -107,7 +108,7 @@ impl Consumer {
         self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet())
     }
 
-    /// Completes a change of the consumer, and passes the ended jobs on to the cards and the history. Calls `report`
+    /// Completes a change of the consumer, and reports the ended jobs to their cards and to the history. Calls `report`
     /// for the records that the consumer no longer needs.
     pub(crate) fn close_change(&mut self, context: &Context<'_>, mut report: impl FnMut(Ended, u64)) {
         self.end_unheld(context);
@@ -191,8 +192,8 @@ impl Consumer {
         counts
     }
 
-    /// Counts the running jobs that have no holder and are past their deadlines. Such a job stays marked as running
-    /// until its next delivery.
+    /// Counts the running jobs that are past their deadlines and not assigned to a member or pull. Such a job stays
+    /// marked as running until its next delivery.
     fn timed_out(&self, now_ms: u64) -> u64 {
         const MOST_VISITS: usize = 65_536;
         if self.pending().tally().of(JobState::Running) == self.pending().tally().held {

@@ -22,15 +22,15 @@ use crate::consumers::{
     parts::{backlog::plan_steps, free_holders::FreeHolders, holders::Holder, pending::Wait},
 };
 
-/// A grace period for a group's only worker, in acknowledgement timeouts. During this period, a silent worker still
-/// gets its full number of jobs, because it may be collecting a batch before it answers.
+/// A grace period for a group's only worker, in acknowledgement timeouts. During this period the worker still gets its
+/// full number of jobs even though it does not answer, because it may be collecting a batch.
 const BATCH_TIMEOUTS: u64 = 3;
 /// A group's only member counts as hung after it has been silent for about `RECORDS_TO_HANG * max_deliveries`
 /// acknowledgement timeouts. That is long enough for `RECORDS_TO_HANG` records to use up their attempts, one after
 /// another.
 const RECORDS_TO_HANG: u64 = 4;
-/// A job with steps is *set aside* if no worker that supports steps has room. One dispatch stops after it has set aside
-/// about this many jobs. The next log entry continues that work.
+/// One dispatch stops after it has *set aside* about this many jobs, and the next log entry continues. A job is set
+/// aside if it has stored steps and no worker that supports steps has free capacity.
 const MOST_SET_ASIDE: usize = 1_024;
 
 impl Consumer {
@@ -56,8 +56,8 @@ impl Consumer {
             .note_member(date_ms.cast_signed(), Event::Joined, number, address, &[]);
     }
 
-    /// Handles the expired deadlines, and delivers jobs to the members that have room. Returns the number of visited
-    /// records.
+    /// Handles the expired deadlines, and delivers jobs to the members that have free capacity. Returns the number of
+    /// visited records.
     pub(crate) fn dispatch(&mut self, context: &mut Context<'_>) -> u64 {
         let before = (self.progress.delivered.0, self.backlog.next());
         let sleepers = self.unlock_sleepers(context) + self.wake_due(context);
@@ -72,8 +72,9 @@ impl Consumer {
             + (self.backlog.next() - before.1).min(plan_steps() as u64)
     }
 
-    /// Delivers the isolated jobs first. Then serves the responsive members, and finally the silent members. Returns
-    /// the time of the next dispatch.
+    /// Delivers jobs to the members: first the isolated jobs (those that must run alone), then jobs for the responsive
+    /// members, and finally jobs for the members that have not answered since a timeout. Returns the time of the next
+    /// dispatch.
     fn serve_members(&mut self, context: &mut Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
         let pulled_until_ms = self.pulled_until_ms(now_ms);
@@ -87,8 +88,8 @@ impl Consumer {
             .hand_out(ready, EligibleJobs::Any, u64::MAX, context)
             .then_some(now_ms);
 
-        // The responsive workers cannot run jobs with steps, so give those jobs to a silent member. Otherwise they would
-        // wait for ever.
+        // No responsive worker can run jobs with steps, so give those jobs to a silent member (one that has not
+        // answered since a timeout). Otherwise the jobs would wait for ever.
         if has_other_worker && self.has_set_aside(now_ms) && !self.has_responsive_member_for_steps() {
             let silent = self.silent_takers(emptying, true, now_ms, Holder::knows_steps);
             if !silent.is_empty() {
@@ -115,8 +116,9 @@ impl Consumer {
         }
         self.reserve_lane_of(awaited, false);
 
-        // No job is left to answer, so a silent member has no way to end its silence. Treat all members as responsive
-        // again. Parked and sleeping jobs do not count, because they can stay pending for days.
+        // If no job is left to answer, treat all members as responsive again, because a member that timed out could
+        // otherwise never prove that it is alive. Ignore parked and sleeping jobs here, because they can stay pending
+        // for days.
         if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping() {
             self.holders.end_all_silence();
         }

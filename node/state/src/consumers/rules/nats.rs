@@ -24,7 +24,7 @@ use crate::{
     topic::WorkBudget,
 };
 
-/// Maximum number of messages that a consumer gives up while one log entry is applied.
+/// Maximum number of messages that a consumer stops redelivering (gives up) while one log entry is applied.
 const GIVEN_UP_AT_ONCE: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Delivery {
     pub next: u64,
 }
 
-/// Deliveries and answers.
+/// Methods that deliver messages to NATS clients and apply their answers.
 impl Consumer {
     /// Chooses the messages for `request`, and delivers them to the node that submitted `record`.
     pub(crate) fn serve(
@@ -132,8 +132,8 @@ impl Consumer {
         })
     }
 
-    /// Makes a message pending again because its node could not send it. Applies only to a message that was given up or
-    /// needs no acknowledgement. For any other message, does nothing and returns false.
+    /// Makes a message pending again because its node could not send it. Applies only to a message that has used up its
+    /// attempts or needs no acknowledgement. For any other message, does nothing and returns false.
     fn take_back(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
         let was_kept = self.nats.release(offset);
         if self.definition.ack_policy == AckPolicy::None {
@@ -282,8 +282,9 @@ impl Consumer {
     }
 
     pub(crate) fn keep(&mut self, offset: u64) {
-        // Keeping this message may evict the oldest kept message, which then counts as lost. That does not apply to a
-        // consumer without acknowledgements, whose messages already count as done when they are delivered.
+        // Adding this message to the kept (unacknowledged, not pending) messages may evict the oldest one. Count the
+        // evicted message as lost, unless the consumer needs no acknowledgements: its messages already count as done
+        // when they are delivered.
         if self.nats.keep(offset)
             && self.definition.ack_policy != AckPolicy::None
             && let Some(ledger) = &mut self.ledger
@@ -369,7 +370,7 @@ impl Consumer {
     }
 }
 
-/// Deletions, resets and expiry.
+/// Methods that handle deleted messages, resets of the consumer, and its expiry.
 impl Consumer {
     /// Advances the consumer to the offset `first`, because a purge has deleted all its messages below that offset.
     /// `floor` comes from `floor_below`.

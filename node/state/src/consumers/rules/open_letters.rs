@@ -15,8 +15,8 @@ impl Consumer {
         self.progress.exhausted.saturating_sub(self.marks.count())
     }
 
-    /// Counts the open dead letters. For a NATS consumer without dead letters, counts the messages that it has stopped
-    /// redelivering.
+    /// Counts the dead letters that are not redriven or dropped yet. For a NATS consumer without dead letters, counts
+    /// the messages that it has stopped redelivering.
     pub fn open_letters(&self, key: &Key, topics: &Topics) -> u64 {
         match self.unsettled() {
             0 => 0,
@@ -70,8 +70,8 @@ impl Consumer {
         (offsets.iter().filter_map(letter).collect(), self.marks.scope())
     }
 
-    /// Returns the offset of the first unsettled letter in the dead-letter topic `dead`, starting at `offset`. Skips
-    /// letters that were stored before this consumer was created.
+    /// Returns the offset of the first letter in the dead-letter topic `dead` that is not redriven or dropped, starting
+    /// at `offset`. Skips letters that were stored before this consumer was created.
     pub fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
         self.marks.next_unsettled(dead, offset)
     }

@@ -90,7 +90,7 @@ impl Consumer {
         WorkOutcome::Done(count)
     }
 
-    /// Returns the fate (cancelled, purged or lost) of the pending job at `offset`, whose record has been deleted.
+    /// Returns how the pending job at `offset`, whose record has been deleted, will end: as cancelled, purged or lost.
     /// Returns `None` if no such job is pending.
     pub(super) fn fate_of(&self, offset: u64, source: Source<'_>) -> Option<EndReason> {
         let job = self.pending().get(&offset)?;
@@ -104,8 +104,8 @@ impl Consumer {
         }
     }
 
-    /// Ends the pending jobs at `offsets`, because their records were deleted. A running job is only marked with its
-    /// fate, and ends later. `offsets` must be sorted.
+    /// Ends the pending jobs at `offsets`, because their records were deleted. A running job is only marked, and ends
+    /// when its attempt is over. `offsets` must be sorted.
     pub(crate) fn lose(&mut self, offsets: &[u64], context: &Context<'_>) {
         let mut skipped = None;
         for &offset in offsets {

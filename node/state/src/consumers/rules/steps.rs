@@ -13,8 +13,8 @@ use crate::consumers::{
     transition::Transition,
 };
 
-/// One dispatch wakes at most this many jobs, and recalls at most `MOST_RECALLED`. The next entry continues with the
-/// rest.
+/// One dispatch wakes at most this many sleeping jobs. It also takes at most `MOST_RECALLED` jobs off the list of jobs
+/// that wait for a worker with support for steps. The next log entry continues with the rest.
 const MOST_WOKEN: usize = 4_096;
 const MOST_RECALLED: usize = 64;
 /// Maximum number of sleeping jobs that unlock their keys in one dispatch. The next entry continues with the rest.
@@ -107,7 +107,7 @@ impl Consumer {
         !self.pending().waiting(Wait::KnowingWorker).is_empty() && !self.is_halted(now_ms)
     }
 
-    /// Returns whether jobs are set aside while no member or pull supports steps.
+    /// Returns whether jobs wait for a worker that supports steps, while no member or pull supports them.
     pub fn lacks_worker_for_steps(&self, now_ms: u64) -> bool {
         self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.knows_steps())
     }

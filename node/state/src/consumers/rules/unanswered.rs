@@ -91,8 +91,9 @@ impl Consumer {
         self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
-    /// Handles the expired deadlines of jobs that have no holder and are cancelled, deleted or in `PendingPlace::Watched`.
-    /// Runs after every change of a consumer, because the search for jobs to deliver never visits these jobs.
+    /// Handles the expired deadlines of jobs that no member or pull holds, if they are cancelled, deleted or in
+    /// `PendingPlace::Watched`. Runs after every change of a consumer, because the search for jobs to deliver never
+    /// visits these jobs.
     pub(super) fn end_unheld(&mut self, context: &Context<'_>) {
         self.end_watched(context);
         self.end_fated(context);

@@ -1,4 +1,4 @@
-//! Which failures cost a record an attempt.
+//! Tests which failures use up one of a record's delivery attempts.
 
 use super::*;
 
@@ -21,7 +21,8 @@ fn waiting_in_a_buffer_costs_no_attempt_but_a_hung_job_times_out() {
     assert_eq!(case.held(1), [(6, 1), (4, 2)]);
 }
 
-/// Works through the records of a holder until the one at `poison`. Returns the highest attempt of a healthy one.
+/// Processes the records of the member `token` until it reaches the record at the offset `poison`. Returns the highest
+/// attempt number among the healthy records.
 fn work_until(case: &mut Case, token: u64, poison: u64) -> u64 {
     let mut highest = 0;
     while let Some(&(offset, attempt)) = case.held(token).first().filter(|(offset, _)| *offset != poison) {

@@ -1,4 +1,4 @@
-//! Tests what a group keeps of deleted records, and how much of it each index segment has.
+//! Tests which data of deleted records a group keeps, and how much of that data each index segment stores.
 
 use super::*;
 use crate::Packer;
@@ -29,7 +29,8 @@ fn stored<'a>(case: &Case, texts: &[&'a str]) -> Vec<&'a str> {
 fn an_erasure_removes_the_errors_and_keys_of_deleted_jobs() {
     const TEXTS: [&str; 7] = ["①", "②", "③", "④", "error 1", "error 3", "error 5"];
     for (format, kept) in [(3, &TEXTS[..]), (4, &["②", "③", "④", "error 5"])] {
-        // The worker still has the second job, and the key of the third has a later job.
+        // Two keys must survive the erasure below: the worker still has the job with the key ②, and the key ③ also has
+        // a later job.
         let mut case = in_format(format, "①②③①④③");
         for offset in [1, 3, 5] {
             fail(&mut case, offset, format!("error {offset}"));

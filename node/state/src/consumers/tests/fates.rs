@@ -1,4 +1,4 @@
-//! Queues, the seven states, and what ends a job. All of it needs log format 4.
+//! Tests queues, the seven job states, and the ways in which a job can end. All of this needs log format 4.
 
 use std::collections::BTreeMap;
 
@@ -226,7 +226,7 @@ fn a_converted_topic_lets_go_of_what_a_group_has_done_and_of_nothing_else() {
     case.work_off(1, &LATER);
     case.work_off(2, &Verdict::Ack);
     case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
-    // The old records without a key can go only from the start.
+    // Old records without a key can be deleted only from the start of the topic, so some done records remain.
     assert_eq!(case.stored("t"), [1, 2, 4, 5, 7]);
     case.act_as_released(GroupAction::Seek { next_offset: 1 });
     case.work_off(9, &Verdict::Ack);
@@ -569,7 +569,7 @@ fn the_jitter_spreads_retries_and_a_third_timeout_waits_for_the_backoff() {
     assert_eq!(case.take(1), [1]);
 }
 
-/// What happened to the jobs, as far as the requests and the stored records tell.
+/// A reference model of the jobs' states, derived from the requests and the stored records.
 #[derive(Default)]
 struct Model {
     ends: BTreeMap<u64, JobState>,
@@ -578,7 +578,8 @@ struct Model {
 }
 
 impl Model {
-    /// Notes that the records which `change` deletes get this `fate`. `None` says that only ended ones may go.
+    /// Runs `change`, and records `fate` as the final state of each record that it deletes. If `fate` is `None`,
+    /// `change` may delete only records of ended jobs.
     fn watch(&mut self, case: &mut Case, fate: Option<JobState>, change: impl FnOnce(&mut Case, &mut Self)) {
         let (mut before, end) = (case.stored("t"), case.state.topics.next_offset("t"));
         change(case, self);
@@ -651,7 +652,8 @@ impl Model {
             }
             _ => {}
         });
-        // A review that was too much work for its entry follows within a second.
+        // Let a second pass. If updating the consumers after the deletion was too much work for one entry, the update
+        // happens within that time.
         if case.state.due_ms().is_some() && fate.is_some() {
             self.watch(case, None, |case, _| case.pass(1_000));
         }

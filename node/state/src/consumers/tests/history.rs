@@ -1,4 +1,4 @@
-//! Tests what a group tells of its messages.
+//! Tests the history that a group reports for its messages.
 
 use wiber_protocol::life::{GroupLife, LifeStepKind as Step};
 

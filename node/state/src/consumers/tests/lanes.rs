@@ -1,4 +1,4 @@
-//! Lanes and limits.
+//! Tests lanes and their limits.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -52,7 +52,7 @@ impl Case {
         self.lanes().into_iter().map(|lane| lane.3).collect()
     }
 
-    /// Applies records and the due entries behind them, without the slow check of the encoding.
+    /// Applies `records`, and then the empty entries that become due. Skips the slow check of the encoding.
     fn apply_quickly(&mut self, mut records: Vec<Record>) {
         let clock_ms = self.clock_ms;
         while !records.is_empty() || self.state.consumers.wake_ms().is_some_and(|ms| ms <= clock_ms) {
@@ -69,7 +69,8 @@ impl Case {
         self.apply_quickly(vec![record("t", extras); count]);
     }
 
-    /// Lets members do so many jobs. Returns for each key the number of jobs, and the time that they have run.
+    /// Lets members process the given number of jobs. Returns, for each key, the number of its jobs that ran and their
+    /// total run time.
     fn work(
         &mut self,
         workers: u64,

@@ -1,4 +1,4 @@
-//! Dead letters, redrive and finish.
+//! Tests dead letters, redrives and finishes.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tells why an open job does not start.
+//! Explains why an open job does not start.
 
 use wiber_protocol::{jobs::JobState, lanes::lane_of};
 

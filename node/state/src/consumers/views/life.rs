@@ -1,4 +1,4 @@
-//! Tells what has happened to one job, and what its worker has answered.
+//! Reports the history of one job, and its worker's answer.
 
 use wiber_protocol::{life::GroupLife, work::LastAnswer, work_op::Receipt};
 
@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl Consumer {
-    /// Tells what the consumer has done with the record at `offset`.
+    /// Returns the history of the record at `offset` in this consumer.
     pub fn life(&self, key: &Key, topics: &Topics, offset: u64) -> GroupLife {
         let source = self.source(key, topics);
         let history = &self.observers.history;

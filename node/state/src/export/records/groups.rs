@@ -70,7 +70,8 @@ impl<C: RestoreIo> Writer<'_, C> {
                 // The child's queue is not restored. Mark an open child as lost, or its parent would wait for ever.
                 (child.number, child.end) = (u64::MAX, child.end.or(Some(JobState::Lost)));
             }
-            // The receiving cluster may still have log format 5.
+            // Write the child in a form that log format 5 can store, because the receiving cluster may still use that
+            // format.
             Child {
                 is_keyless: false,
                 ..child
@@ -86,7 +87,8 @@ impl<C: RestoreIo> Writer<'_, C> {
             if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
                 join.conclude();
             }
-            // The receiving cluster may still have log format 5.
+            // Clear the join's outcome, because the receiving cluster may still use log format 5, which cannot store
+            // it.
             join.outcome = Outcome::default();
             tasks.extend(join.task.and(Some(id)));
             let queue = &queues[&join.parent.0];

@@ -1,4 +1,4 @@
-//! The figures of one job name: three time series for the dashboard, and cumulative totals for Prometheus.
+//! The statistics of one job name: three time series for the dashboard, and cumulative totals for Prometheus.
 
 use wiber_protocol::{
     codec::Compact,
@@ -59,7 +59,7 @@ impl Row {
     pub(super) fn absorb(&mut self, other: &Self) {
         self.active_ms = self.active_ms.max(other.active_ms);
         for ((buckets, added), (_, most)) in self.series.iter_mut().zip(&other.series).zip(FIGURE_SERIES) {
-            // Oldest first, so that a full series keeps the newest buckets of both rows.
+            // Sort the buckets oldest first, so that a full series keeps the newest buckets of both rows.
             let mut both = [std::mem::take(buckets), added.clone()].concat();
             both.sort_by_key(|bucket| bucket.at_ms);
             for bucket in &both {

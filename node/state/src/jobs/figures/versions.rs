@@ -33,8 +33,8 @@ pub(crate) struct VersionSighting<'a> {
 pub(crate) struct Versions {
     /// The live versions, in the order in which they appeared.
     live: Vec<LiveVersion>,
-    /// `(date, version)` for each mark, oldest first. Once the list is full, the first entry serves only to tell which
-    /// version the second entry replaced.
+    /// `(date, version)` for each change of the queue's version, oldest first. Once the list is full, the first entry
+    /// serves only to tell which version the second entry replaced.
     marks: Vec<(u64, String)>,
 }
 
