@@ -35,7 +35,7 @@ type Name = (String, String);
 #[derive(Clone, Default)]
 pub(crate) struct Trends(Arc<Mutex<Samples>>);
 
-/// Its size is bounded by [`STEPS`] times [`MAX_NAMES`] and [`CHARTED_GROUPS`].
+/// The stored samples. Their number is bounded by [`STEPS`] times the sum of [`MAX_NAMES`] and [`CHARTED_GROUPS`].
 #[derive(Default)]
 struct Samples {
     step: u64,
@@ -62,7 +62,7 @@ impl Trends {
                 let leader = statuses.find(|status| status.role == Role::Leader);
                 samples.lock().add(leader.into_iter().flat_map(values));
                 if leader.is_some_and(|status| !status.groups.is_empty()) {
-                    // Without an answer, the charts have a gap.
+                    // If no node answers, skip this step. The charts then have a gap.
                     let busiest =
                         ask::<Vec<GroupSummary>>(&cluster, "/progress", Duration::from_secs(1)).await;
                     for group in busiest.into_iter().flatten().flatten() {

@@ -1,4 +1,4 @@
-//! What a worker says about itself and about its attempts, over HTTP and on a WebSocket.
+//! Parses what a worker reports about itself and about its attempts, over HTTP and on a WebSocket.
 
 use wiber_client::{Group, JobFailure, JobValue, Publish, Published, WorkError, WorkerInfo};
 

@@ -134,7 +134,7 @@ impl Sockets {
         }
     }
 
-    /// Returns a clone whose sockets send `text` with each ping, because a page cannot see pings.
+    /// Returns a clone whose sockets send `text` with each ping, because a page's scripts cannot see WebSocket pings.
     fn beating(&self, text: Utf8Bytes) -> Self {
         Self {
             heartbeat: Some(text),

@@ -39,7 +39,8 @@ impl Supervisor {
             }
             if let Err(error) = supervisor.start_locked(index).await {
                 tracing::error!("{} did not start: {error}", slot.id);
-                // No process was started, so no process exit will schedule the next attempt.
+                // Schedule the next attempt here. No process was started, so there will be no process exit that
+                // schedules it.
                 if *slot.restarts.lock() == planned {
                     supervisor.restart_later(index);
                 }
@@ -47,7 +48,8 @@ impl Supervisor {
         });
     }
 
-    /// Keeps a node down if a person stops or kills it. Returns whether that has cancelled a planned start.
+    /// Prevents the automatic restart of a node that a user stops or kills. Returns whether a planned restart was
+    /// cancelled.
     pub(super) fn hold_down(&self, slot: &Slot, action: NodeAction) -> bool {
         let launcher = &self.inner.launcher;
         if !launcher.restart_nodes || !matches!(action, NodeAction::Stop | NodeAction::Kill) {

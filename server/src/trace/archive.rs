@@ -55,10 +55,11 @@ struct ArchivedEvent {
     event: Arc<TraceEvent>,
 }
 
-/// What the archive knows of the events of one node.
+/// The archive's bookkeeping for the events of one node.
 #[derive(Default)]
 struct Source {
-    /// The epoch and the number of the newest event. After a reconnect, a node sends its old events again.
+    /// The epoch and the sequence number of the newest event. Used to skip the old events that a node sends again after
+    /// a reconnect.
     newest: (i64, u64),
     /// The cluster time of the newest event minus its time of arrival.
     ahead_us: i64,

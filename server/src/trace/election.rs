@@ -1,4 +1,4 @@
-//! Works out the steps of one election from the trace, and tells each in a sentence.
+//! Reconstructs the steps of one election from the trace, and describes each step in a sentence.
 
 mod answers;
 mod draft;
@@ -132,7 +132,8 @@ fn at_start(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
         .filter_map(|rpc| rpc.received.or(rpc.returned))
         .chain(facts.own(id, EventKind::Append));
     let is_heard = asks || signs.any(|event| facts.shifts.time(event) <= over_us);
-    // In an outage, only the node that kept asking is known to have been there.
+    // Decide whether the node was running at the first step. During an outage, that is known only of the node that kept
+    // asking for votes.
     let was_there = facts.first_actor() == Some(id)
         || !(facts.had_outage()
             || facts

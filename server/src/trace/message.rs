@@ -1,4 +1,4 @@
-//! Works out the way of one message from the trace.
+//! Reconstructs the path of one message through the cluster from the trace.
 
 mod facts;
 mod spans;
@@ -34,7 +34,8 @@ pub(crate) struct Subject {
 }
 
 impl Excerpt {
-    /// Returns the way of a message. If steps are missing, also returns the nearest message that has them all.
+    /// Returns the path of a message through the cluster. If steps are missing, also returns the nearest message whose
+    /// trace is complete.
     pub(crate) fn follow(&self, subject: &Subject) -> (MessageWay, Option<MessagePlace>) {
         let events = self.events();
         let mut way = way(&events, &self.roster, subject);

@@ -43,7 +43,7 @@ impl Roster {
         }
     }
 
-    /// Learns from appends and heartbeats, which only the leader of their term sends.
+    /// Records the leader of a term from its appends and heartbeats, which only the leader sends.
     pub(super) fn note_event(&mut self, event: &TraceEvent) {
         if let (Some(rpc), Some(peer)) = (&event.rpc, &event.peer)
             && rpc.leg == Leg::Request

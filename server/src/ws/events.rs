@@ -178,7 +178,8 @@ struct Writer {
 impl Writer {
     fn event(&mut self, item: Item) -> Bytes {
         let frame = match item {
-            // The streams that share a record have the same cluster and pattern, so they share its id, too.
+            // Encode the event once for all streams. Streams that share a record have the same cluster and pattern, so
+            // the event's id is the same for them.
             Item::Record(record) => {
                 return record.encoded(Encoding::Event, |record| {
                     let id = self.id(record.offset + 1, record.log_index, record.logical_time);

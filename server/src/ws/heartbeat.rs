@@ -1,5 +1,6 @@
-//! The parameter `heartbeat` of sockets and event streams. A browser hides pings and comments from its page, so the page needs
-//! a frame to tell a quiet topic from a dead link. Released programs do not know that frame, and get it only on request.
+//! The parameter `heartbeat` of sockets and event streams. A browser hides pings and SSE comments from its page, so the
+//! page needs a frame to distinguish a quiet topic from a dead connection. Existing clients do not know that frame, so
+//! it is sent only on request.
 
 use axum::{extract::FromRequestParts, http::request::Parts};
 use schemars::JsonSchema;

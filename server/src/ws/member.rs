@@ -115,7 +115,7 @@ pub(super) fn frames(
                     }
                 }
             };
-            // The frame must not stay in memory while the client is slow.
+            // Drop the frame before yielding its text, so that a slow client does not keep both in memory.
             let text = json(&frame);
             drop(frame);
             yield text;
@@ -192,7 +192,8 @@ impl Socket {
     fn on_event(&mut self, event: Detailed<MemberEvent>) -> Frame {
         let event = match event {
             Detailed::Record(payload) => {
-                // A member whose machine has vanished would use up the attempts of its jobs.
+                // On a redelivery, check that the client's machine still answers. A member whose machine has vanished
+                // would use up the attempts of its jobs.
                 if payload.delivery > Some(1) {
                     self.connection.suspect();
                 }
@@ -298,7 +299,8 @@ impl Socket {
         let (shared, sent) = (self.shared.clone(), Instant::now());
         self.running.start(about.clone(), async move {
             let result = command.await;
-            // Any answer also ends the delivery of a cancelled job.
+            // Also count the records as answered if the job was cancelled, because any answer ends the delivery of a
+            // cancelled job.
             if is_answer
                 && result
                     .as_ref()

@@ -1,8 +1,8 @@
-//! Checks that the position of a returning client still names the same records.
+//! Checks that the position of a reconnecting client still refers to the same records.
 //!
-//! Offsets restart at 1 in a new cluster, and may restart when a topic is deleted and created again. So a client sends the
-//! id of its cluster, and the index of a log entry at which its offsets were valid. If the topic was created after that
-//! entry, its offsets have restarted.
+//! Offsets restart at 1 in a new cluster, and may restart when a topic is deleted and created again. So a client sends
+//! the id of its cluster, and the index of a log entry at which its offsets were valid. If the topic was created after
+//! that entry, its offsets have restarted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ pub(super) const CLUSTER_ID: TextRule = ("the id from the event `connected`", |i
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 });
 
-/// What a client's position refers to.
+/// The cluster and the log index for which a client's saved position is valid.
 #[derive(Clone, Default)]
 pub(super) struct Origin {
     pub cluster: Option<String>,
@@ -59,7 +59,8 @@ impl Origin {
     }
 
     fn has_restarted(&self, now: OriginLine) -> bool {
-        // A lagging node may simply not have applied the topic's creation yet.
+        // A missing topic counts as deleted only if the node has reached the client's log index. A lagging node may not
+        // have applied the topic's creation yet.
         let is_forgotten = now.applied_index >= self.log_index;
         self.log_index > 0
             && now
@@ -133,7 +134,8 @@ impl Resumption {
     ) -> Option<Vec<Frame>> {
         match reader.cluster() {
             Some(now) if *self.origin.cluster.get_or_insert_with(|| now.to_owned()) != now => return None,
-            // A new cluster may never reach the client's Lamport time. Then the reader never connects.
+            // Also check for a replaced cluster before the reader has connected. It may never connect, because a new
+            // cluster may never reach the client's Lamport time.
             None if self.origin.is_replaced(&self.messages) => return None,
             _ => {}
         }
@@ -179,9 +181,9 @@ impl Resumption {
         Some(frames)
     }
 
-    /// Notes that the position refers to the topic that `end` describes. If the client resumed by Lamport time, returns the
-    /// range of deleted records that it may have missed. The loss is uncertain, because nodes do not keep the times of
-    /// deleted records.
+    /// Records that the position now refers to the topic that `end` describes. If the client resumed by Lamport time,
+    /// returns the range of deleted records that it may have missed. The loss is uncertain, because nodes do not keep
+    /// the times of deleted records.
     fn accept(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
         if end.origin.created_index.is_some() {
             self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);

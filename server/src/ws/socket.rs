@@ -98,7 +98,8 @@ impl Socket {
 
     /// Sends the queued frames, which count towards the budget meanwhile. Returns `None` if the connection is lost. Cancel safe.
     pub(crate) async fn flush(&mut self) -> Option<()> {
-        // Most frames are sent at once, and need not touch the counter that all threads share.
+        // Charge the memory budget only if the write has to wait. Most frames are sent at once, and so avoid the
+        // counter that all threads share.
         let mut charge = None;
         poll_fn(|context| {
             let flushed = self.poll_flush(context);

@@ -1,4 +1,5 @@
-//! The steps of an election before they are put in order. Each says only what it changes.
+//! Drafts of an election's steps, before they are put in order. A draft holds only the changes that its step makes to
+//! the voters' states.
 
 use wiber_api::election::{ElectionArrow, ElectionNode, ElectionRole, ElectionStep};
 

@@ -11,7 +11,7 @@ use super::{
     facts::{Cause, ElectionFacts},
 };
 
-/// `voted_us` is the time of the last step so far.
+/// Returns the final steps of an election. `voted_us` is the time of the last step so far.
 pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<Draft> {
     let Some(winner) = facts.winner else {
         return vec![undecided(facts, voted_us)];
@@ -155,7 +155,7 @@ pub(super) fn comeback(facts: &ElectionFacts<'_>, over_us: i64) -> Option<Draft>
             facts.term
         ),
     );
-    // The logs have grown since the election.
+    // Hide the voters' last log indexes, because the logs have grown since the election.
     let draft = facts
         .voters
         .iter()

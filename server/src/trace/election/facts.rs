@@ -143,7 +143,8 @@ impl<'a> ElectionFacts<'a> {
             cause: Cause::NoLeader,
             shifts: TimeCorrections::to(reference, &rpcs),
         };
-        // A node that missed the election may ask for this term long afterwards.
+        // Ignore requests outside the election's time range, because a node that missed the election may ask for votes
+        // in this term long afterwards.
         let times = || facts.candidacies.iter().map(|event| facts.shifts.time(event));
         let from_us = times().min().map_or(i64::MIN, |us| us - MAX_PRE_VOTE_AGE_US);
         let stood_us = times().max().unwrap_or(i64::MAX);
@@ -160,7 +161,8 @@ impl<'a> ElectionFacts<'a> {
         facts
             .candidacies
             .retain(|event| facts.shifts.time(event) <= end_us);
-        // A leader that is cut off tries to hand over, too, but nobody hears it.
+        // Ignore a leadership transfer if the election began because the leader was silent. A cut-off leader also tries
+        // to hand over, but no node receives its request.
         let is_heard = facts
             .reason()
             .is_none_or(|(_, reason)| !reason.contains(" was silent"));
@@ -251,7 +253,7 @@ impl<'a> ElectionFacts<'a> {
             .or(self.candidacies.first().map(|event| event.node.as_str()))
     }
 
-    /// Returns when the node that asked first had last heard a leader.
+    /// Returns when the node that first asked for votes had last received a message from a leader.
     pub(super) fn last_heard_us(&self) -> Option<i64> {
         let request = self.rounds.first()?.request;
         Some(self.shifts.time(request) - i64::try_from(request.ballot.as_ref()?.silence_us?).ok()?)

@@ -7,7 +7,7 @@ use super::{
     facts::{Cause, ElectionFacts},
 };
 
-/// `acted_us` is when the first node acted.
+/// Returns the opening steps of an election. `acted_us` is when the first node acted.
 pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
     let (node, before) = (
         facts.first_actor().unwrap_or_default(),

@@ -9,7 +9,8 @@ use crate::trace::script::Script;
 
 const N2_WINS: &[(u64, &str)] = &[(1, "n1"), (2, "n2")];
 
-/// The asker's log ends at 7. The answer has the voter's decision, term and last index.
+/// Adds a vote or pre-vote RPC. The candidate's log ends at index 7. The answer has the voter's decision, term and last
+/// index.
 fn ask(
     script: &mut Script,
     kind: RpcKind,

@@ -118,7 +118,7 @@ fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpc
         explanation,
     );
     for rpc in rpcs {
-        // If the election has no winner, a lost answer may be the reason.
+        // Mark a missing answer as lost only if the election has no winner, because the loss may then be the reason.
         draft = draft.arrow(
             [rpc.to, round.asker],
             speech,
@@ -129,7 +129,8 @@ fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpc
                 .change(rpc.to, Change::Term(own.term))
                 .change(rpc.to, Change::LastIndex(Some(own.last_index)));
         }
-        // A leader that refuses may still lead.
+        // Show the voter as an active follower, unless it is the old leader and refuses the vote. It may then still be
+        // the leader.
         if answer == Answer::Yes || !matches!(facts.cause, super::facts::Cause::Silent(old) if old == rpc.to)
         {
             draft = draft.change(rpc.to, Change::Heard);

@@ -76,7 +76,8 @@ impl<'a> MessageFacts<'a> {
             |event: &TraceEvent| has_entry(event, subject.index) || has_record(event, subject.lamport);
         let about: Vec<&TraceEvent> = events.iter().copied().filter(|event| is_about(event)).collect();
         let of_kind = |kind| about.iter().copied().filter(move |event| event.kind == kind);
-        // An entry at the same index with an earlier term is a different entry, which was discarded.
+        // Find the entry's term, so that events of earlier terms can be ignored. An entry at the same index with an
+        // earlier term is a different entry, which was discarded.
         let exact = of_kind(EventKind::Append).filter(|event| event.log_index == Some(subject.index));
         let term = of_kind(EventKind::Apply)
             .chain(exact)
@@ -97,7 +98,7 @@ impl<'a> MessageFacts<'a> {
         let replica = |(node, is_voter): (&'a str, bool)| {
             let own = |kind| of_kind(kind).filter(move |event| event.node == node);
             let append = own(EventKind::Append).find(|event| Some(event.term) >= term);
-            // The Lamport clock of a node keeps rising across restarts.
+            // Find the flush that follows the append by Lamport time, which keeps rising even across a node's restarts.
             let is_discarded = append.is_none() && own(EventKind::Append).next().is_some();
             let flush = own(EventKind::Flush)
                 .find(|flush| !is_discarded && append.is_none_or(|append| append.lamport < flush.lamport));

@@ -16,7 +16,7 @@ use crate::{
     worker,
 };
 
-/// How a command names its record.
+/// How a command identifies its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     /// The newest delivery of this offset on the socket.
@@ -24,7 +24,7 @@ pub(super) enum Target {
     Receipt(String),
 }
 
-/// What a member says about a delivery.
+/// A member's response to a delivered record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     /// An acknowledgement, perhaps with messages and the job's result.
@@ -77,7 +77,7 @@ const TARGET: &str = "an offset or a receipt";
 
 fn target(value: &Value) -> Option<Target> {
     match value {
-        // A number in quotes is an offset, not a receipt.
+        // Refuse a number in quotes, so that an offset is never mistaken for a receipt.
         Value::String(text) if text.parse::<u64>().is_ok() => None,
         Value::String(receipt) => Some(Target::Receipt(receipt.clone())),
         other => other.as_u64().map(Target::Offset),

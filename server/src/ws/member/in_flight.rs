@@ -41,7 +41,8 @@ impl InFlight {
         }
     }
 
-    /// Notes an answer to the deliveries up to the time `sent`. A later delivery is another attempt.
+    /// Marks the records at `offsets` as answered if they were delivered up to the time `sent`. A later delivery is a
+    /// new attempt, and stays open.
     pub(super) fn answered(&mut self, offsets: RangeInclusive<u64>, sent: Instant) {
         if !offsets.is_empty() {
             for (_, delivered) in self.0.range_mut(offsets).filter(|(_, of)| of.at <= sent) {

@@ -1,7 +1,8 @@
 //! Runs the commands of one socket in their order.
 //!
-//! One task starts them one after the other, so they enter the connection to the node in that order and still share commits.
-//! A command waits for the result of an earlier one about the same record, because that one may have to be repeated.
+//! One task starts them one after the other, so they enter the connection to the node in that order and still share
+//! commits. A command waits for the result of an earlier command on the same record, because the earlier command may
+//! have to be retried.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -49,7 +50,8 @@ impl<T: Send + 'static> Task<T> {
                     Some(result) = running.next() => if ended.send(result).await.is_err() {
                         return;
                     },
-                    // A command that yields to the scheduler would fall behind the next one.
+                    // Turn off Tokio's cooperative yielding, because a command that yields could be overtaken by the
+                    // next command.
                     Some(command) = started.recv() => running.push(tokio::task::unconstrained(command)),
                     else => return,
                 }

@@ -13,7 +13,7 @@ use crate::ws::Sockets;
 /// If the node does not answer for this long, the connection is closed, and all its records count as delivered.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Dropping it leaves the group.
+/// A socket's membership in a consumer group. Dropping it leaves the group.
 pub(super) struct Seat {
     /// `None` only during the drop.
     member: Option<Member>,
