@@ -135,7 +135,8 @@ fn make_certificates(
 ) -> anyhow::Result<()> {
     let report = |verb: &str, file: PathBuf| print(&format!("{verb} {}\n", file.display()));
     if !dir.ca().exists() {
-        // A new CA would not be trusted by the nodes that have the old one.
+        // Refuse to create a new CA if node certificates exist, because the nodes that have the old CA would not trust
+        // the new one.
         ensure!(
             dir.ca_key().exists() || config.nodes.iter().all(|node| !dir.node_cert(&node.id).exists()),
             "{} has certificates but no ca.pem; copy ca.pem there, or remove the folder to begin with a new CA",

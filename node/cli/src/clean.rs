@@ -144,7 +144,7 @@ impl Cleaning<'_> {
         })
     }
 
-    /// Returns the closing line if all members are done.
+    /// Checks the progress of the erasure once. Returns the final line of output if all members are done.
     async fn step(&mut self) -> Result<String, Refusal> {
         let leader = self.leader().await?;
         let index = match self.index {

@@ -123,7 +123,7 @@ pub(crate) enum Command {
 /// error, which is printed as one line.
 pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
     let command = Args::command().version(wiber_protocol::version_line(commit));
-    // For `./dev package`.
+    // This hidden option is for `./dev package`.
     if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
         let written = clap_mangen::generate_to(command, ".");
         return Err(written.map_or_else(fail, |()| ExitCode::SUCCESS));
@@ -153,7 +153,7 @@ fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
     }
     let root = Args::command();
     let command = root.find_subcommand(&words[1])?;
-    // Exclude the actions that no earlier version has treated as names.
+    // Exclude `groups seek`, `groups delete` and `queues set`, because no earlier version treated these words as names.
     let is_action = |word: &OsString| {
         command.find_subcommand(word).is_some()
             && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))

@@ -82,7 +82,8 @@ pub(crate) async fn run(
                 Err(error) if error.is::<Transient>() && attempt < ATTEMPTS => {
                     warn(&format!("{name}: {error:#}; trying again"));
                     tokio::time::sleep(Duration::from_secs(attempt.into())).await;
-                    // If this fails, the next attempt finds the old connection broken.
+                    // If reconnecting fails, keep the old connection. The next attempt then fails on it and reconnects
+                    // again.
                     (source, attempt) = (connect().await.unwrap_or(source), attempt + 1);
                 }
                 done => {

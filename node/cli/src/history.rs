@@ -136,7 +136,8 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
     let mut pages = client.read_all(read);
     let mut is_first = true;
     while let Some(mut records) = pages.next_page_detailed().await? {
-        // If records were deleted meanwhile, newer ones have taken their place.
+        // Drop records at or after `--before`. The read returns such newer records if older ones were deleted
+        // meanwhile.
         records.retain(|record| options.before.is_none_or(|before| record.offset < before));
         if let (true, Some(first), Some(kept)) = (is_first, records.first(), pages.kept())
             && let Some(deleted) = deleted(options, first.offset, &kept)

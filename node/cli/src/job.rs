@@ -55,11 +55,11 @@ pub(crate) enum Failure {
     Temporary(String),
     /// No cluster can store the output, so another attempt would only repeat the job's effects.
     TooLarge(String),
-    /// The failure lies with the worker, so every other job would fail, too.
+    /// The worker itself is at fault, so every other job would fail, too.
     OfWorker(String),
 }
 
-/// Fails unless `program` can be found, so that a typing mistake costs no job an attempt.
+/// Fails unless `program` can be found, so that a mistyped name does not use up the jobs' attempts.
 pub(crate) fn check_program(program: &OsStr) -> Result<(), UsageError> {
     let can_run = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
     let found = match std::env::var_os("PATH") {
@@ -77,7 +77,7 @@ pub(crate) fn check_program(program: &OsStr) -> Result<(), UsageError> {
             "`{name}` is no executable program; for a shell command, write -- sh -c '...'"
         ))
     })?;
-    // A program need not be readable.
+    // Ignore read errors, because an executable need not be readable.
     let mut start = [0; 256];
     let count = File::open(path)
         .and_then(|mut file| io::Read::read(&mut file, &mut start))
@@ -127,7 +127,7 @@ impl JobCommand {
         let status = {
             let write = async {
                 if let Some(mut stdin) = stdin {
-                    // The command may end without reading its input.
+                    // Ignore a write error, because the command may exit without reading its input.
                     drop(stdin.write_all(&body).await);
                 }
                 std::future::pending::<()>().await;
@@ -144,7 +144,8 @@ impl JobCommand {
                 result.truncate(LARGEST_BODY_BYTES + 1);
             });
             let read_error = read(stderr, |bytes| {
-                // If the worker's stderr is closed, the error still goes to the group.
+                // Ignore a write error: even if the worker's stderr is closed, the job's error is still reported to the
+                // group.
                 drop(io::stderr().write_all(bytes));
                 error.push(bytes);
             });
@@ -189,7 +190,7 @@ impl JobCommand {
     }
 
     fn command(&self, job: &RecordDetails) -> Command {
-        // With a NUL in a variable, the command would not start.
+        // Replace NUL characters, because a command cannot start with a NUL in an environment variable.
         let value = |text: &str| text.replace('\0', "\u{fffd}");
         let mut command = Command::new(&self.words[0]);
         command
@@ -211,7 +212,7 @@ impl JobCommand {
                 Stdio::inherit()
             })
             .stderr(Stdio::piped())
-            // Ctrl-C on the terminal must reach only the worker.
+            // Give the command its own process group, so that Ctrl-C on the terminal reaches only the worker.
             .process_group(0);
         // OpenTelemetry passes a trace context to a child process in these variables. The job must not inherit the context
         // of the worker's own parent.
@@ -225,7 +226,7 @@ impl JobCommand {
     }
 }
 
-/// Passes everything from a pipe to `take`. A pipe that fails has ended.
+/// Passes everything from a pipe to `take`. A read error counts as the end of the pipe.
 async fn read(pipe: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])) {
     let (Some(mut pipe), mut buffer) = (pipe, vec![0; 16 << 10]) else {
         return;

@@ -42,7 +42,7 @@ impl<T: Serialize> Listing<T> {
         print(&text).map(|_| ())
     }
 
-    /// Tells a person who types `wiber topics list` that `list` is no action.
+    /// Warns a user who types, for example, `wiber topics list` that `list` is not an action.
     pub(crate) fn warn_of_list(&self, pattern: Option<&str>) {
         if let Some(word @ ("list" | "ls")) = pattern {
             output::warn(&format!(
@@ -52,7 +52,7 @@ impl<T: Serialize> Listing<T> {
         }
     }
 
-    /// Like [`Self::print`], but a table has its last column only if an item `needs` it.
+    /// Like [`Self::print`], but the table includes its last column only if `needs` is true for some item.
     pub(crate) fn print_with_rare_column(
         &self,
         items: &[T],

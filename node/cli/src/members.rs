@@ -1,7 +1,7 @@
 //! `wiber members`: lists the members of the cluster, and adds, removes or replaces one.
 //!
-//! Any node accepts a change and passes it to the leader. If the answer is lost with a node, the command repeats the
-//! request at the next node. Every change can be repeated: it continues where it was.
+//! Any node accepts a change and passes it to the leader. If that node fails before it answers, the command repeats the
+//! request at the next node. Repeating a change is safe: the change continues from where it stopped.
 
 mod request;
 mod text;

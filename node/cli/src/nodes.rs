@@ -99,10 +99,11 @@ impl NodesOptions {
         Ok(nodes)
     }
 
-    /// Returns the nodes that the configuration file has now. `None` if there is no file, or while it is edited and invalid.
+    /// Returns the nodes that the configuration file lists now. Returns `None` if there is no file, or if the file is
+    /// invalid, for example during an edit.
     pub(crate) async fn read_again(&self) -> Option<Vec<NodeSpec>> {
         let path = self.config_file()?.to_owned();
-        // A pipe can be read only once.
+        // Reread only a regular file, because a pipe can be read only once.
         let read = move || path.is_file().then(|| read_config(&path).ok())?;
         Some(tokio::task::spawn_blocking(read).await.ok()??.cluster().nodes)
     }

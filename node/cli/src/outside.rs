@@ -22,7 +22,7 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// `host` is written as in a URL.
+/// Opens a TCP connection. `host` is written as in a URL, so an IPv6 address has brackets.
 pub(crate) async fn connect(host: &str, port: u16) -> anyhow::Result<TcpStream> {
     let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((bare(host), port))).await;
     let socket = connected.map_err(std::io::Error::from).flatten();
@@ -35,7 +35,8 @@ fn bare(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// Trusts the CAs in the file `ca`, or else those of the system. `identity` has the files of a certificate and its key.
+/// Creates a TLS connector that trusts the CAs in the file `ca`, or else the system's CAs. `identity` names the files
+/// of a client certificate and its key.
 pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow::Result<TlsConnector> {
     let certificates = |path: &Path| {
         let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);

@@ -31,11 +31,11 @@ const FOLDER_BEAT: Duration = Duration::from_secs(2);
 /// interval for a bucket as for a folder.
 const BUCKET_SILENCE_S: u8 = 50;
 const FOLDER_SILENCE_S: u8 = 6;
-/// How long a new writer waits to detect a competitor. Within this time, a writer that started at the same moment has
-/// written the head, too.
+/// How long a new writer waits to detect a competing writer. A writer that started at the same moment will have written
+/// the head file within this time.
 const SETTLING: Duration = Duration::from_millis(300);
 
-/// This writer must end, because it would mix two backups.
+/// An error that stops this writer, because continuing would mix two backups.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct WouldMixBackups(pub String);
@@ -113,12 +113,12 @@ pub(super) fn check(store: &Store) -> anyhow::Result<()> {
     match Head::read(store)?.map(|head| head.map(|head| head.writer)) {
         None | Some(Ok(None)) => bail!(Changed::Head(store.to_string())),
         Some(Ok(Some(writer))) if writer != *OWN => bail!(writer.intrusion(store)),
-        // The next beat replaces a damaged head.
+        // Accept a damaged head file, because the next heartbeat replaces it.
         Some(_) => Ok(()),
     }
 }
 
-/// Waits until the writer of `head` has ended. Fails if it still runs.
+/// Waits until the writer that `head` names has stopped. Fails if that writer is still running.
 fn await_silence(store: &Store, head: &Head) -> anyhow::Result<()> {
     let Some(writer) = head.writer.as_ref().filter(|writer| !writer.has_ended(&OWN)) else {
         return Ok(());
@@ -199,7 +199,7 @@ impl WriterClaim {
         result
     }
 
-    /// Lets the next writer begin without a wait.
+    /// Releases the claim, so that the next writer can begin without waiting.
     pub(super) fn release(mut self, store: &Store, extent: Extent) -> anyhow::Result<()> {
         check(store)?;
         self.head.writer = None;

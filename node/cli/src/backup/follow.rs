@@ -42,7 +42,7 @@ const LAST_ROUND: Duration = Duration::from_secs(5);
 /// fires the same timers without these entries. So a piece that contains only ticks is stored at most once per this period.
 const TICKS_PERIOD: Duration = Duration::from_mins(10);
 
-/// What the threads of one claim share.
+/// The state that the backup's threads share while this process holds the claim on the store.
 pub(super) struct Follower<'a> {
     pub store: &'a Store,
     pub roster: &'a Roster,
@@ -79,7 +79,7 @@ pub(super) fn run(roster: Roster, store: Store, keep: Duration) -> anyhow::Resul
         // Every file is written whole or not at all, so the process can end at any moment.
         end.unless(tokio::time::timeout(LAST_ROUND, result)).await?.ok()
     });
-    // The threads may still use the runtime.
+    // Leak the runtime instead of dropping it, because the threads may still use it.
     std::mem::forget(runtime);
     if let Some(error) = denial {
         return Err(error);
@@ -152,7 +152,7 @@ fn follow(
         if let Changed::Lost { key, .. } = changed {
             lost = Some(key);
         }
-        // The head may have been written just now.
+        // Pause before claiming the store again, because the head file may have been written just now.
         thread::sleep(ROUND / 2);
     }
     Ok(())
@@ -164,7 +164,7 @@ fn is_tick(entry: &Entry) -> bool {
 }
 
 impl Follower<'_> {
-    /// Runs the threads of a claim, until one of them ends.
+    /// Runs the backup's threads under `claim`, until one of them ends.
     fn work(&self, mut claim: WriterClaim, has_begun: bool, stops: &AtomicBool) -> anyhow::Result<()> {
         let end = |result: anyhow::Result<()>| {
             self.has_ended.store(true, Relaxed);
@@ -271,7 +271,7 @@ impl Follower<'_> {
         Ok(is_full)
     }
 
-    /// Tells the nodes how far the backup is, so that they keep the later entries for it.
+    /// Reports the backup's position to the nodes, so that they keep the log entries after it.
     pub(super) fn report(&self) {
         // Send one report at a time, so that an older report cannot arrive after a newer one.
         let _turn = self.reporting.lock();
@@ -282,7 +282,7 @@ impl Follower<'_> {
                 time_us: progress.reached_us(),
             }
         };
-        // A node that does not answer now gets the next report.
+        // Ignore failures: a node that does not answer now gets the next report.
         drop(
             self.runtime
                 .block_on(nodes::tell(&self.roster.nodes(), self.cluster_id, event)),

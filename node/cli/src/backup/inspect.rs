@@ -28,7 +28,8 @@ pub(super) fn list(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Reads the catalog, and makes sure that each range begins with a base that has all its parts, and ends with a whole piece.
+/// Reads the catalog, and makes sure that each restorable range begins with a complete base (full backup) and ends with
+/// an intact piece (file of log entries).
 fn without_broken_ends(store: &Store) -> anyhow::Result<Catalog> {
     let (mut catalog, mut checked) = (Catalog::existing(store)?, 0);
     while let Some(range) = catalog.ranges().get(checked) {
@@ -57,7 +58,7 @@ fn describe(catalog: &Catalog) -> String {
     let mut text = format!("cluster {id} (bases: {bases}, pieces: {pieces}, bytes: {bytes})\n");
     for range in catalog.ranges() {
         let (first, last) = (range.first, range.last);
-        // Both times lie within the range, so that they can be given to `--at`.
+        // Round the start up, so that both printed times lie within the range and can be passed to `--at`.
         let from = time_text((first.time_us + 999_999) / 1_000_000 * 1_000_000);
         let from = if first.time_us / 1_000_000 == last.time_us / 1_000_000 {
             time_text(first.time_us)
@@ -78,13 +79,13 @@ fn describe(catalog: &Catalog) -> String {
     text
 }
 
-/// A node must be able to decode the entry.
+/// Fails if this version cannot decode the entry, as a restored node would have to.
 fn check(entry: &Entry) -> anyhow::Result<()> {
     let decoded = Change::decode(entry).map(drop);
     decoded.with_context(|| format!("this version cannot read log entry {}", entry.log_id.index))
 }
 
-/// Returns the last entry.
+/// Checks that every entry of a backup file can be decoded, and returns the last entry.
 fn check_file(file: Reader<impl io::Read>) -> anyhow::Result<Option<Entry>> {
     let mut entries = read::of_file(file, Until::End)?.entries;
     entries.try_fold(None, |_, entry| {
@@ -104,7 +105,7 @@ pub(super) fn verify(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
     let store = Store::open(place, proxy)?;
     let mut catalog = Catalog::existing(&store)?;
     let mut faults = check_files(&store, &mut catalog);
-    // The writer may have deleted the oldest files meanwhile.
+    // Read the catalog again, because the writer may have deleted the oldest files during the check.
     let now = Catalog::existing(&store)?;
     let oldest = now
         .bases

@@ -22,7 +22,8 @@ use crate::nodes::{OwnCluster, cluster_of};
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for each part of a backup.
 const PART_TIMEOUT: Duration = Duration::from_mins(1);
-/// Timeout for a node to begin a piece, and for each part of it. It is short, because the next node may answer at once.
+/// Timeout for a node to start sending a piece (a run of log entries), and for each part of it. It is short, because
+/// the next node may answer at once.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The body of a node's answer.
@@ -32,7 +33,7 @@ pub(super) struct Download {
     patience: Duration,
 }
 
-/// Why a node sends nothing.
+/// The reason why a node did not send the requested data.
 struct Refusal {
     status: Option<StatusCode>,
     reason: String,
@@ -44,7 +45,7 @@ pub(super) enum Fetched {
     Piece(Piece, Bytes),
     /// The nodes no longer have the next entry.
     Deleted,
-    /// Why the nodes' log does not continue the backup's.
+    /// The nodes' log does not continue the backup's log, for this reason.
     Foreign(String),
     OtherCluster,
 }
@@ -169,7 +170,7 @@ pub(super) async fn piece(
         .unwrap_or_default();
     let path = format!("/backup/entries?cluster_id={cluster_id}&after={after}{checksum}");
     let mut refusals = Vec::new();
-    // The nodes may have changed since the last call.
+    // Keep the index in range, because the list of nodes may have changed since the last call.
     *first %= nodes.len();
     for _ in nodes {
         let node = &nodes[*first];

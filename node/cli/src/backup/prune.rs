@@ -8,7 +8,7 @@ use std::{
 
 use super::{PAUSE, store::Store, troubles::Troubles};
 
-/// The maximum duration of one turn of deletions. A base that is due waits until the turn ends.
+/// The maximum duration of one round of deletions. A new base (full backup) that is due waits until the round ends.
 const TURN: Duration = Duration::from_secs(2);
 /// The maximum pause between retries of refused deletions.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
@@ -35,7 +35,7 @@ impl Pruner {
         }
     }
 
-    /// Deletes files for one turn.
+    /// Deletes files for one round, which lasts at most `TURN`.
     pub(super) fn work(&mut self, store: &Store) {
         let began = Instant::now();
         while began.elapsed() < TURN

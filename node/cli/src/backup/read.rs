@@ -350,7 +350,8 @@ impl Catalog {
             .filter(|base| reaches(self.reach(*base)))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
-            // The next later base may work too, because a base contains all log entries from its cut on.
+            // Also try the next later base. It may work, because a base contains all log entries from the start of its
+            // log (its cut) on.
             bases.extend(self.bases.keys().find(|base| !is_before(**base)));
         }
         if !bases.is_empty() {

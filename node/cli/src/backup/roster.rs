@@ -115,7 +115,7 @@ impl Roster {
         };
         let members = union(of_cluster(true).flat_map(|(_, line)| &line.nodes));
         if members.is_empty() {
-            // A removed node may know its successor.
+            // Also use the members that out-of-service nodes list, because a removed node may know its successor.
             let referred = of_cluster(false).flat_map(|(_, line)| &line.nodes);
             known.members = union(known.members.iter().chain(referred));
             let out_of_service = union(of_cluster(false).map(|(node, _)| node));
@@ -153,7 +153,8 @@ async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> 
         .is_none_or(|status| status.out_of_service.is_none());
     let line = status.and_then(|status| {
         let mut line = NodesLine::of_status(status.cluster_id, &status.members)?;
-        // The status of a copied cluster can still list the addresses of the original.
+        // Ignore the listed members if none has an address that was asked: the status of a copied cluster can still
+        // list the addresses of the original.
         let lists_itself = line.nodes.iter().any(|member| member.id == status.id);
         if lists_itself && !line.nodes.iter().any(|member| has(asked, member)) {
             line.nodes.clear();

@@ -168,7 +168,8 @@ impl Bucket {
 
     pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let (files, _) = self.pages(None)?;
-        // Some servers keep a doubled slash in keys. An existing backup under such a prefix must stay usable.
+        // Reject a prefix with a doubled slash only if it has no files. Some servers keep the doubled slash in keys,
+        // and an existing backup under such a prefix must stay usable.
         if files.is_empty() && self.has_doubled_slash() {
             bail!(PermanentError(DOUBLED_SLASH.to_owned()));
         }
@@ -192,7 +193,8 @@ impl Bucket {
             let body = self.request(&Method::GET, None, &|keys| {
                 let mut listing = self.urls.list_objects_v2(Some(keys));
                 listing.with_prefix(&*self.prefix);
-                // Some servers would encode the keys without saying so.
+                // Do not ask for URL-encoded keys, because some servers would encode them without saying so in the
+                // answer.
                 listing.query_mut().remove("encoding-type");
                 match (&next, from) {
                     (Some(NextPage::Token(token)), _) => listing.with_continuation_token(token),
@@ -214,7 +216,7 @@ impl Bucket {
                 next.is_none() || next != before,
                 "the server repeats a page of its listing"
             );
-            // Some servers also list folders.
+            // Skip folders, which some servers list as well.
             for (key, about) in page.files.iter().filter(|(key, _)| !key.ends_with('/')) {
                 files.extend(key.strip_prefix(&self.prefix).map(|key| (key.to_owned(), *about)));
             }
@@ -259,11 +261,13 @@ impl Bucket {
                     match cause {
                         Cause::Missing => return succeed(None),
                         Cause::Passing => {}
-                        // Renewed credentials may be written to their file a little late.
+                        // Reload the credentials and keep retrying, because renewed credentials may be written to their
+                        // file a little late.
                         Cause::Credentials if has_worked && matches!(self.keys, Keys::Profile(_)) => {
                             self.keys.replace(&keys);
                         }
-                        // A locked file is no reason to ask for other credentials.
+                        // Retry once with new credentials, except for a deletion: a refused deletion may only mean that
+                        // the file is locked.
                         Cause::Credentials | Cause::Denied
                             if method != Method::DELETE && !has_replaced && self.keys.replace(&keys) =>
                         {
@@ -272,7 +276,8 @@ impl Bucket {
                         Cause::Lasting if !has_worked && self.has_doubled_slash() => {
                             bail!(PermanentError(format!("{reason} ({DOUBLED_SLASH})")));
                         }
-                        // A firewall or the bucket's policy may admit only the proxy.
+                        // Add the proxy hint, because a firewall or the bucket's policy may admit only requests through
+                        // the proxy.
                         Cause::Denied if !has_worked => {
                             bail!(PermanentError(
                                 reason + self.proxy_hint.as_deref().unwrap_or_default()

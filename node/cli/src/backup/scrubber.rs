@@ -1,4 +1,5 @@
-//! The thread that reads the files of a backup again at a bounded pace, in the order that `scrub.rs` gives.
+//! The thread that rereads the files of a backup to detect corruption. It reads at a bounded rate, in the order that
+//! `scrub.rs` chooses.
 
 use std::time::{Duration, Instant};
 

@@ -58,7 +58,7 @@ impl Store {
         self
     }
 
-    /// Returns whether requests cost money and are limited.
+    /// Returns whether the store charges for requests and limits their rate.
     pub(super) fn is_metered(&self) -> bool {
         matches!(self, Self::Bucket(_))
     }
@@ -164,7 +164,7 @@ fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     unless_missing(fs::read(path))
 }
 
-/// A backup contains all messages, so only its owner may read it.
+/// Writes a file that only its owner may read, because a backup contains all messages.
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     let new: Vec<_> = folder.ancestors().take_while(|folder| !folder.exists()).collect();

@@ -1,4 +1,4 @@
-//! Errors of work that is tried again and again.
+//! Error types and error reporting for work that is retried repeatedly.
 
 use crate::output::warn;
 

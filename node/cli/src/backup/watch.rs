@@ -18,7 +18,8 @@ use super::{
 
 /// A page of a listing has at most this many files.
 const PAGE_FILES: usize = 1_000;
-/// After a failed beat, the next one must come before another writer takes over.
+/// The pause after a failed heartbeat. It is short, because the next heartbeat must succeed before another writer takes
+/// over.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The position in the list of needed files at which the next check begins.
@@ -40,7 +41,8 @@ impl Cursor {
 }
 
 impl Follower<'_> {
-    /// Runs until the claim ends. Fails if the place has another writer or has lost a file.
+    /// Renews the claim and checks the files, until the claim ends. Fails if the store has another writer or has lost a
+    /// file.
     pub(super) fn watch(&self, claim: &mut WriterClaim) -> anyhow::Result<()> {
         let (mut troubles, mut cursor) = (Troubles::default(), Cursor::default());
         let period = claim::beat_period(self.store);
@@ -103,7 +105,7 @@ impl Follower<'_> {
             .iter()
             .zip(sizes)
             .find(|((_, bytes), found)| Some(*bytes) != found.map(|found| found.bytes));
-        // After a newer base, this writer may have deleted the file itself.
+        // Ignore a missing file if there is a newer base by now, because this writer may have deleted the file itself.
         let Some(((key, bytes), listed)) = lost.filter(|_| newest_base() == Some(base)) else {
             return Ok(());
         };

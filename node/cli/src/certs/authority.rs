@@ -48,7 +48,7 @@ impl<'a> Authority<'a> {
     /// Writes a new key and a new certificate for `node`.
     pub(super) fn issue(&self, node: &NodeEntry, hosts: Vec<&str>, days: u64) -> anyhow::Result<()> {
         let (id, host) = (&node.id, node.spec().host);
-        // The loopback names are for forwarded ports.
+        // Add the loopback names, so that the certificate also works through a forwarded port.
         let mut hosts: Vec<_> = hosts
             .into_iter()
             .chain(["localhost", "127.0.0.1", "::1"])
@@ -80,7 +80,8 @@ impl<'a> Authority<'a> {
     }
 }
 
-/// The name must never change: it links new certificates to an existing `ca.pem`.
+/// Returns the parameters of the CA's certificate. The CA's name must never change, because it links new certificates
+/// to an existing `ca.pem`.
 fn ca_params() -> anyhow::Result<CertificateParams> {
     let mut params = params("Wiber development CA", Vec::new(), CA_DAYS)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -92,7 +93,7 @@ fn params(name: &str, hosts: Vec<String>, days: u64) -> anyhow::Result<Certifica
     let mut params = CertificateParams::new(hosts).with_context(|| format!("the host of {name}"))?;
     params.distinguished_name.push(DnType::CommonName, name);
     let now = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed()?;
-    // The clocks of other machines may be behind.
+    // Backdate the certificate by a day, because the clocks of other machines may be behind.
     params.not_before = now - Duration::from_hours(24);
     params.not_after = now + Duration::from_hours(24 * days);
     Ok(params)

@@ -47,7 +47,7 @@ impl Draft {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        // After a commit, there is nothing to delete.
+        // Ignore the error, because after a commit the temporary file no longer exists.
         drop(fs::remove_file(&self.path));
     }
 }

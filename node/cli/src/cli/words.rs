@@ -49,7 +49,7 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
             Kind::Text => texts.push(word),
             Kind::Unknown => return Err(format!("unexpected argument '{shown}' found ({hint})")),
             Kind::Help => {
-                // People add `--help` to the end of a complete command.
+                // A final `--help` always asks for help, because people add it to the end of a complete command.
                 help = help.or((shown == "-h" || words.peek().is_some()).then_some(shown));
                 options.push(word);
             }
@@ -67,11 +67,13 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
                 let mut value = words
                     .next()
                     .ok_or_else(|| format!("a value is required for '{option}' (see --help)"))?;
-                // In `--addr a:1, b:1`, the second address would become the topic or a part of the message.
+                // Reject a trailing comma: in `--addr a:1, b:1`, the second address would become the topic or a part of
+                // the message.
                 if option.get_id() == "addr" && value.as_encoded_bytes().ends_with(b",") {
                     return Err("--addr ends with a comma; write the addresses without spaces".to_owned());
                 }
-                // A date and a time, copied from the output of `wiber history` without quotes.
+                // Join a date and a time that are two words, as when they are copied from `wiber history` without
+                // quotes.
                 let is_at = option.get_id() == "at";
                 if ((option.get_id() == "since" && is_number_with(&value, '-')) || (is_at && is_day(&value)))
                     && let Some(time) = words.next_if(|next| is_number_with(next, ':'))
@@ -142,7 +144,8 @@ fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
         }
     };
     if word.starts_with("--") {
-        // A quoted option with its value, such as `"--addr a:1"`, must not be published.
+        // Reject an option that is quoted together with its value, such as `"--addr a:1"`, so that it is not published
+        // as a message.
         if let Some((first, _)) = name.split_once(char::is_whitespace)
             && command.get_arguments().any(|arg| arg.get_long() == Some(first))
         {
@@ -198,7 +201,8 @@ fn is_day(word: &OsString) -> bool {
         || (text.matches(['-', '/', '.']).count() == 2 && !text.contains(':'))
 }
 
-/// Recognises `pm` and zones. As a part of the message, such a word would silently shift the time by hours.
+/// Returns whether `word` is `pm` or a time zone, or looks like one. If such a word became part of the message, the
+/// time would silently be off by hours.
 fn may_end_a_time(word: &OsString) -> bool {
     let text = word.to_string_lossy().to_lowercase();
     let offset = text.strip_prefix(['+', '-']);
@@ -220,7 +224,7 @@ mod tests {
 
     use super::*;
 
-    /// `|` separates the words.
+    /// Runs `prepare` on a command line whose words are separated by `|`.
     fn prepared(line: &str) -> Result<String, String> {
         let words = format!("wiber|{line}").split('|').map(OsString::from).collect();
         let words = prepare(crate::cli::Args::command(), words)?;

@@ -27,7 +27,7 @@ const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// size of these messages.
 const QUEUED: usize = 16_384;
 
-/// A failure after which a new connection may get further.
+/// A transient failure: a retry on a new connection may succeed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Transient(pub String);
@@ -96,7 +96,7 @@ async fn write(writer: &Writer, bytes: &[u8]) -> anyhow::Result<()> {
 }
 
 impl Connection {
-    /// Connects to the first server that takes the login.
+    /// Connects to the first server that accepts the login.
     pub(super) async fn open(login: &Login) -> anyhow::Result<Self> {
         let mut reasons = Vec::new();
         for server in &login.servers {
@@ -124,7 +124,8 @@ impl Connection {
                     (outside::secure(plain, host, &login.tls()?).await?, info)
                 }
                 Err(_) => {
-                    // The server's own timeout for the handshake may have passed meanwhile.
+                    // Open a new connection for the TLS handshake, because the server's handshake timeout may have
+                    // passed while this client waited for a greeting.
                     let plain = outside::connect(host, server.port().unwrap_or(4222)).await?;
                     let mut socket = outside::secure(plain, host, &login.tls()?)
                         .await
@@ -234,7 +235,8 @@ async fn receive(input: &mut (impl AsyncBufRead + Unpin), writer: &Writer) -> an
                 write(writer, b"PONG\r\n").await?;
                 continue;
             }
-            // The server keeps the connection open after a refusal, and some requests of `Source` are optional.
+            // Return a refusal as an answer instead of failing: the server keeps the connection open, and some requests
+            // of `Source` are optional.
             ["-ERR", ..] if line.contains("Permissions Violation") => {
                 return Ok(Received {
                     subject: String::new(),

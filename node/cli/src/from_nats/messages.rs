@@ -22,7 +22,8 @@ const PULLED_BYTES: u64 = 4 << 20;
 /// A pull counts as ended after this much silence. The server sends no final status if the messages fill the pull's byte
 /// limit exactly.
 const PULL_SILENCE: Duration = Duration::from_secs(3);
-/// The answers to the open requests must stay below the 64 MiB at which the source drops a client.
+/// Maximum total size of the answers to the requests in flight. It must stay below 64 MiB, at which the source
+/// disconnects a client.
 const ASKED_BYTES: u64 = 36 << 20;
 const NO_MESSAGE: u16 = 10_037;
 
@@ -55,7 +56,7 @@ struct Stored {
 }
 
 impl Messages {
-    /// Without `has_bodies`, the messages may lack their bodies.
+    /// Starts reading a range of the stream. If `has_bodies` is false, the returned messages may lack their bodies.
     pub(super) async fn open(
         source: &mut Source,
         stream: &Stream,
@@ -97,7 +98,8 @@ impl Messages {
             messages = self.pull(source).await?;
         }
         if messages.is_empty() {
-            // The consumer may be on a replica that is behind, so only the leader can say that nothing is left.
+            // Close the consumer and request the rest one by one. The consumer may be on a lagging replica, so only the
+            // leader can confirm that nothing is left.
             self.close(source).await?;
             let size = |messages: &[Message]| messages.iter().map(|of| of.body.len() as u64).sum::<u64>();
             while self.next <= self.last
@@ -152,7 +154,7 @@ impl Messages {
 
     fn delivered(&mut self, received: Received) -> anyhow::Result<Message> {
         let parts: Vec<_> = received.reply.split('.').collect();
-        // The longer form has a domain and an account before the stream.
+        // The reply subject has two forms. The longer form has a domain and an account before the stream.
         let numbers = parts
             .iter()
             .skip(if parts.len() == 9 { 5 } else { 7 })
@@ -200,7 +202,8 @@ impl Messages {
             }
         }
         self.next = next.max(found.keys().next_back().map_or(0, |last| last + 1));
-        // Within a gap, all requests get the same message.
+        // Size the next window by the number of distinct messages found, because all requests within a gap return the
+        // same message.
         let most = (ASKED_BYTES / source.max_payload().max(1)).clamp(1, 256);
         self.window = (2 * found.len() as u64).clamp(1, most);
         let decode = |text: &str| {

@@ -159,7 +159,7 @@ fn decode_block(mut block: &[u8], out: &mut Vec<u8>) -> anyhow::Result<()> {
     fn number(block: &mut &[u8], bytes: usize) -> anyhow::Result<usize> {
         Ok(usize::try_from(block.try_get_uint_le(bytes)?)?)
     }
-    // The block begins with its decoded length, which the checksum covers as well.
+    // Skip the decoded length at the start of the block. It needs no check, because the checksum covers it as well.
     while block.try_get_u8()? >= 0x80 {}
     let (start, mut distance) = (out.len(), 0);
     while !block.is_empty() {

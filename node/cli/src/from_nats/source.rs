@@ -90,7 +90,8 @@ impl Stream {
         self.config["max_age"].as_u64() > Some(0) || self.config["allow_msg_ttl"] == true
     }
 
-    /// Returns why the messages would not fit. Wiber counts the bytes of a memory stream as those of a file stream.
+    /// Returns why the stream's messages would exceed its size limit in Wiber, if they would. Wiber counts the bytes of
+    /// a memory stream as those of a file stream.
     pub(super) fn misfit(&self) -> Option<String> {
         const MORE_PER_MESSAGE: u64 = 18;
         let (most, needed) = (
@@ -221,7 +222,8 @@ impl Source {
         }
     }
 
-    /// With `lists_deleted`, the state has the sequences that are deleted between the first and the last message.
+    /// Requests a stream's configuration and state. If `lists_deleted` is true, the state lists the deleted sequences
+    /// between the first and the last message.
     pub(super) async fn stream(&mut self, name: &str, lists_deleted: bool) -> anyhow::Result<Stream> {
         let request = json!({ "deleted_details": lists_deleted });
         let mut stream: Stream = self.ask(&format!("STREAM.INFO.{name}"), request).await?;

@@ -1,4 +1,5 @@
-//! Sends the steps of an import to Wiber, and repeats each until a node has done it. A repetition revokes the earlier attempts.
+//! Sends the steps of an import to Wiber, and retries each step until a node has completed it. Each retry revokes the
+//! earlier attempts, so that they cannot take effect later.
 
 use std::{cell::Cell, time::Duration};
 
@@ -17,7 +18,7 @@ use super::source::Stream;
 use crate::{admin::ask_within, nodes::OwnCluster};
 
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
-/// The import gives up if no node does a step for this long.
+/// The import gives up if no node completes a step for this long.
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 

@@ -293,7 +293,7 @@ fn error_end(error: &str) -> String {
     }
 }
 
-/// Returns the counts, what holds the group back, and the table.
+/// Formats the job counts, the reason why the group is not making progress, and the table of jobs.
 fn report(list: &JobList, sleeping: u64) -> String {
     let mut counts = list.counts;
     counts.retrying -= sleeping;

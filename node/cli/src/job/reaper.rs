@@ -45,7 +45,7 @@ impl Reaper {
         Self(started.ok().and_then(|shell| shell.stdin))
     }
 
-    /// `job` must lead its process group.
+    /// Registers `job` to be killed if the worker dies. `job` must be the leader of its process group.
     pub(super) fn watch(&self, job: &tokio::process::Child) -> Running<'_> {
         let running = Running {
             reaper: self,
@@ -60,8 +60,8 @@ impl Reaper {
 impl Running<'_> {
     fn tell(&self, change: &str) {
         if let Some((mut pipe, group)) = self.reaper.0.as_ref().zip(self.group) {
-            // Ignore a write error. A supervisor that stops the worker may have killed the shell, and then kills the jobs,
-            // too.
+            // Ignore a write error. A supervisor that stops the worker may have killed the shell; such a supervisor
+            // kills the jobs, too.
             drop(pipe.write_all(format!("{change} {}\n", group.as_raw_nonzero()).as_bytes()));
         }
     }

@@ -1,4 +1,4 @@
-//! Keeps the start and the end of a command's stderr, as much as the record of a job has room for.
+//! Keeps the start and the end of a command's stderr, as much as fits into the job's record.
 
 use wiber_protocol::job::{MAX_JOB_ERROR_BYTES, kept_error};
 
@@ -26,7 +26,7 @@ impl Stderr {
             String::from_utf8_lossy(&self.kept).into_owned()
         } else {
             let (start, end) = self.kept.split_at(HALF_BYTES);
-            // The cut may be inside a character.
+            // Trim replacement characters at the cut, because the cut may be inside a UTF-8 character.
             format!(
                 "{}\n[… {} bytes left out …]\n{}",
                 String::from_utf8_lossy(start).trim_end_matches('\u{fffd}'),

@@ -107,7 +107,7 @@ impl AddOptions {
         (!self.message.is_empty() && self.message != ["-"]).then(|| self.message.join(" "))
     }
 
-    /// `None` means stdin.
+    /// Returns the file to read, or `None` for stdin.
     fn file(&self) -> Option<&Path> {
         self.file.as_deref().filter(|path| *path != Path::new("-"))
     }

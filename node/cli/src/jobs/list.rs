@@ -101,7 +101,7 @@ pub(super) fn headline(job: &JobRecord) -> Option<String> {
     cause(job.error.as_deref(), job.error_kind.as_deref())
 }
 
-/// Like [`headline`].
+/// Like [`headline`], but takes the error and its kind instead of a job.
 pub(super) fn cause(error: Option<&str>, kind: Option<&str>) -> Option<String> {
     Some(error_cause(error?, kind))
 }

@@ -39,7 +39,8 @@ impl ShowOptions {
             print_json(&job)
         } else {
             if job.state == JobStatus::Waiting {
-                // Only the outline says why a job does not start. A user who may see only their own jobs gets none.
+                // Request the job's outline, because only the outline says why a job does not start. The request is
+                // rejected for a user who may see only their own jobs.
                 match client
                     .job(&self.queue.name, &self.id)
                     .with_serial(job.serial)
@@ -113,7 +114,7 @@ fn described(job: &JobRecord) -> String {
         .collect()
 }
 
-/// Indents all lines of the value, so that a user's text cannot look like another field.
+/// Formats a labelled field. Indents all lines of the value, so that a user's text cannot look like another field.
 fn field(label: &str, value: &str) -> String {
     let value = without_controls(value, '\n');
     format!(

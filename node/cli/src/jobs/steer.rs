@@ -27,7 +27,8 @@ pub(super) struct SteerOptions {
 }
 
 impl SteerOptions {
-    /// An empty list of ids, as from a shell variable, must not select every job.
+    /// Fails unless the jobs are selected either by ids or by options. An empty list of ids, for example from an empty
+    /// shell variable, must not select every job.
     pub(super) fn check(&self) -> Result<(), UsageError> {
         let selects = self.filter.resolve(None)? != JobFilter::default() || self.all;
         if selects == self.ids.is_empty() {

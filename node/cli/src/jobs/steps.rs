@@ -37,7 +37,7 @@ pub(super) fn awaited(step: &JobStep) -> String {
     }
 }
 
-/// Says how far an open job has come, if that is known.
+/// Describes the progress of an unfinished job, if it is known.
 pub(super) fn standing(job: &JobRecord) -> Option<String> {
     let sleep = job
         .sleeps_in

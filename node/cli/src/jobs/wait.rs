@@ -102,7 +102,7 @@ fn why_not_done(job: &JobRecord) -> String {
     }
 }
 
-/// A pipe gets the exact bytes of a single result.
+/// Prints a job's result. If it is the only result and stdout is a pipe, its exact bytes are written.
 fn print_result(job: &JobRecord, is_one_of_many: bool) -> anyhow::Result<()> {
     let mut bytes = match &job.result_base64 {
         Some(base64) => BASE64

@@ -47,7 +47,8 @@ struct Detail {
 struct Holdup(Option<Instant>);
 
 impl Holdup {
-    /// Notes whether the change is held up `now`. Returns whether that has lasted long enough to tell the user.
+    /// Records whether the change is blocked at `now`. Returns whether it has been blocked long enough to tell the
+    /// user.
     fn lasts(&mut self, is_held_up: bool, now: Instant) -> bool {
         self.0 = is_held_up.then(|| self.0.unwrap_or(now));
         self.0.is_some_and(|since| now - since >= LOOK_PAUSE)
@@ -219,7 +220,7 @@ async fn ask(
         let reason = detail;
         return Ok(Answer::NoMajority { reason, unchanged });
     }
-    // The node may have begun the change at an earlier leader.
+    // Treat the outcome as unknown, because the node may have begun the change under an earlier leader.
     if code == StatusCode::PRECONDITION_FAILED {
         return Ok(Answer::Lost(detail));
     }

@@ -46,7 +46,7 @@ pub(super) fn find() -> anyhow::Result<Source> {
         }
         return Ok(Source::File(path));
     }
-    // A deleted current folder is inside no cluster's folder.
+    // If the current folder was deleted, use an empty path, which is inside no cluster's folder.
     let here = env::current_dir().unwrap_or_default();
     let running = running::list();
     // Prefer a `wiber up` that runs in the current folder, because it may use a configuration file other than the default
@@ -86,7 +86,8 @@ fn of_this_machine(running: &[RunningCluster], here: &Path, system: &Path) -> an
     }
 }
 
-/// Also returns true for a file that the user may not see. Reading the file then gives the right error.
+/// Returns whether the file exists. Also returns true if the user may not see the file, so that reading it gives the
+/// right error.
 fn may_exist(path: &Path) -> bool {
     !path
         .metadata()

@@ -1,5 +1,5 @@
-//! Prevents commands that bypass the client library from using nodes of another cluster. [`Census`] decides which cluster is
-//! the right one.
+//! Prevents commands that bypass the client library from using nodes of another cluster. [`Census`], a tally of the
+//! cluster ids that the nodes report, decides which cluster is the right one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -150,7 +150,8 @@ pub(crate) async fn ask_client_port(node: &NodeSpec) -> Option<NodesLine> {
 }
 
 async fn ask_admin_port(node: &NodeSpec) -> Option<NodesLine> {
-    // The callers have shorter timeouts, and must be able to tell a silent node from one that is down.
+    // Use a longer timeout than the callers, so that they can tell a node that does not answer from a node that is
+    // down.
     let (_, body) = admin::fetch(node, admin::get("/status"), ANSWER_TIMEOUT * 2)
         .await
         .ok()?;

@@ -42,7 +42,7 @@ impl RunningCluster {
             let path = folder.join(format!("{:016x}.json", rand::random::<u64>()));
             let file = File::create_new(&path)?;
             let mut registration = Registration { path, file };
-            // The lock comes first, because readers delete a complete file without a lock.
+            // Lock the file before writing it, because readers delete a complete file that has no lock.
             registration.file.lock()?;
             registration.file.write_all(&serde_json::to_vec(self)?)?;
             Ok(registration)
@@ -74,12 +74,13 @@ fn read(path: &Path) -> Option<RunningCluster> {
     if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return Some(cluster);
     }
-    // Another reader may have deleted the file already.
+    // Ignore the error, because another reader may have deleted the file already.
     let _ = fs::remove_file(path);
     None
 }
 
-/// `XDG_RUNTIME_DIR` would not do: cron jobs and `su` sessions of the same user lack it.
+/// Returns the folder of the list. It is not in `XDG_RUNTIME_DIR`, because cron jobs and `su` sessions of the same user
+/// lack that variable.
 fn folder() -> Option<PathBuf> {
     let state = env::var_os("XDG_STATE_HOME")
         .map(PathBuf::from)

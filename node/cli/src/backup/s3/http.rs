@@ -117,7 +117,8 @@ impl Http {
 
     async fn connect(&self, url: &Url) -> anyhow::Result<Connection> {
         let host = url.host_str().unwrap_or_default();
-        // Not every resolver knows that `bucket.localhost` is this machine (RFC 6761).
+        // Connect to `localhost` directly, because not every resolver knows that `bucket.localhost` is this machine
+        // (RFC 6761).
         let machine = if host.ends_with(".localhost") {
             "localhost"
         } else {
@@ -134,7 +135,7 @@ impl Http {
             None => Box::new(socket),
         };
         let (connection, driver) = http1::handshake(TokioIo::new(socket)).await?;
-        // The next request gets the error of the connection.
+        // Ignore the driver's error, because the next request on this connection reports it.
         tokio::spawn(async { drop(driver.await) });
         Ok(connection)
     }

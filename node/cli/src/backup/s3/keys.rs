@@ -78,7 +78,7 @@ impl Keys {
 }
 
 impl Renewed {
-    /// After a failure, the old credentials stay: they may still be valid.
+    /// Reloads the credentials. If that fails, keeps the old credentials, because they may still be valid.
     fn renew(&self) {
         let (ended, troubles) = &mut *self.renewal.lock();
         if ended.is_some_and(|ended| ended.elapsed() < SHORTEST_PERIOD / 2) {

@@ -78,7 +78,7 @@ fn read_file(named_by: &str, in_home: &str) -> anyhow::Result<String> {
     };
     match fs::read_to_string(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        // A system service may have no access to any home folder.
+        // Treat an inaccessible default file as empty, because a system service may have no access to any home folder.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && named.is_none() && !path.exists() => {
             Ok(String::new())
         }

@@ -1,4 +1,4 @@
-//! The HTTP proxy on the way to an S3 server.
+//! The HTTP proxy through which requests reach an S3 server.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ pub(super) fn unused_hint() -> Option<String> {
 impl Proxy {
     pub(super) fn of(options: &ProxyOptions) -> anyhow::Result<Option<Self>> {
         let text = options.proxy.as_deref().filter(|text| !text.is_empty());
-        // The text is not quoted, because it may contain a password.
+        // Do not repeat the option's value in the error, because it may contain a password.
         let expected = "--proxy must look like http://proxy:3128, also for a server with HTTPS; percent-encode a password";
         text.map(|text| Self::parse(text).context(expected)).transpose()
     }

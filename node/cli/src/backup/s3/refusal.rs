@@ -7,7 +7,7 @@ use hyper::{Response, header::RETRY_AFTER};
 
 use super::proxy::LOGIN_HINT;
 
-/// Codes that ask for another attempt, although some servers send them with a status below 500.
+/// The error codes of transient failures, which are retried although some servers send them with a status below 500.
 const PASSING: [&str; 12] = [
     "BadDigest",
     "BandwidthLimitExceeded",
@@ -82,7 +82,8 @@ impl Refusal {
     }
 }
 
-/// Returns the pause after this many earlier failures. It doubles, and is random so that parallel requests spread out.
+/// Returns the pause after `failures` earlier failures. The pause doubles each time, and is randomised so that parallel
+/// requests spread out.
 pub(super) fn backoff(failures: u32) -> Duration {
     let longest = LONGEST_PAUSE.min(FIRST_PAUSE * (1 << failures.min(16)));
     longest.mul_f64(rand::random_range(0.5..1.0))
