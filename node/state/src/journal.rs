@@ -31,7 +31,7 @@ impl<K, V> Deref for Journaled<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
-    /// Applies changes that are already saved, oldest first, without noting them as new changes.
+    /// Applies changes that are already saved, oldest first, without recording them as new changes.
     pub(super) fn replay(&mut self, changes: impl IntoIterator<Item = (K, Option<V>)>) {
         for (key, value) in changes {
             match value {

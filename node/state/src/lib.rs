@@ -329,8 +329,8 @@ impl State {
         self.sweeps.check()?;
         self.check_restores()?;
         self.check_markers()?;
-        // Check the chunks against `cut` only after the log entry that ordered the cut has been applied. A state loaded
-        // from a snapshot already has `cut` set before it applies that entry.
+        // Check the chunks (the copies that cleaning made) against `cut` only after the log entry that ordered the cut
+        // has been applied. A state loaded from a snapshot already has `cut` set before it applies that entry.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())
@@ -342,8 +342,8 @@ impl State {
     fn debug_check(&self, turn: u64) {
         const BYTES_PER_TURN: u64 = 1 << 10;
         const MAX_BYTES: u64 = 64 << 10;
-        // Skip this check while a mutant is enabled. The mutant exists to test the simulation's oracles, so this check
-        // must not catch the bug first.
+        // Skip this check while a mutant (a deliberate bug) is enabled. The mutant exists to test the simulation's own
+        // checks, so this check must not catch the bug first.
         if mutant::CHECKS_ITSELF && !mutant::is_any_broken() {
             let bytes = self.bytes_after_checkpoint() + self.consumers.encoded_bytes();
             if bytes <= MAX_BYTES

@@ -1,5 +1,5 @@
-//! The index from a person to their conversations, newest first. Each node derives it from the topics and never saves it, so
-//! it is right whichever port stored a message.
+//! An index from each person to their conversations, newest first. Each node derives the index from the topics and
+//! never saves it, so it is correct no matter which protocol stored a message.
 
 use std::{
     cmp::Reverse,

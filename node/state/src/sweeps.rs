@@ -41,7 +41,7 @@ pub(super) fn least_work() -> WorkBudget {
 /// Maximum number of unfinished sweeps. At this limit, requests that could add a sweep are refused.
 const MAX_SWEEPS: usize = 4_096;
 
-/// The unfinished sweeps. They take turns.
+/// The unfinished sweeps (deletions that span several log entries). They are served round-robin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sweeps {
     queue: VecDeque<Sweep>,
@@ -144,7 +144,7 @@ impl Sweeps {
         found.is_some()
     }
 
-    /// Takes the sweep whose turn it is. The caller must [`Self::push`] or [`Self::end`] it.
+    /// Removes and returns the next sweep to run. The caller must pass it to [`Self::push`] or [`Self::end`].
     pub(super) fn pop(&mut self) -> Option<Sweep> {
         self.queue.pop_front()
     }

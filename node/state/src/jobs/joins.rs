@@ -46,7 +46,7 @@ pub(crate) struct Join {
     pub outcome: Outcome,
 }
 
-/// What a join stores only from log format 6 on.
+/// The fields of a join that are stored only from log format 6 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
     /// The cluster time of the most recent end of a child.
@@ -54,7 +54,8 @@ pub(crate) struct Outcome {
     /// Whether the parent's last attempt failed because of this join's children. After a retry, the flag stays set until the
     /// parent has listed the children again.
     pub is_blamed: bool,
-    /// Whether the parent was retried after this join's children ended, and the retry has not renewed the children yet.
+    /// Whether the parent was retried after this join's children ended, and the retry has not yet stored the children
+    /// without results again.
     pub is_retry_due: bool,
 }
 
@@ -88,7 +89,7 @@ pub(crate) struct Child {
     /// A hash of the child's message, see [`crate::fingerprint`].
     pub print: u32,
     pub end: Option<JobState>,
-    /// Whether the child is known to have no key. Log format 5 and backups of single queues do not store that.
+    /// Whether the child is known to have no key. Log format 5 and backups of single queues do not store this flag.
     pub is_keyless: bool,
 }
 
@@ -173,7 +174,8 @@ pub(crate) struct Joins {
     keyed: KeyedChildCounts,
 }
 
-/// For each register, the number of kept children that may have a key.
+/// For each queue (by register number), the number of children that may have a key and whose cards are kept for their
+/// parent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct KeyedChildCounts(BTreeMap<u64, usize>);
 
@@ -228,7 +230,7 @@ impl Join {
         }
     }
 
-    /// Returns whether all children have ended, and no dead one is about to be retried.
+    /// Returns whether all children have ended, and no dead child is about to be retried.
     pub(crate) fn has_all_ends(&self) -> bool {
         self.counts.open <= mutant::is_broken(Mutant::ParentWakesEarly).into()
             && self.task.is_none_or(|task| task.next >= self.counts.total)
@@ -358,7 +360,8 @@ impl Joins {
         });
     }
 
-    /// Puts an open child in the place of another. The join must not be final.
+    /// Replaces the child at `link` with the open job `child`. The parent must not have received the children's
+    /// outcomes yet.
     pub(crate) fn replace(&mut self, link: ParentLink, child: Child) {
         self.note_end(link, None);
         let old = self

@@ -137,7 +137,8 @@ impl Jobs {
         }
         if let Some(end) = &mut card.end {
             end.clock_ms = shift.of(end.clock_ms);
-            // No handler runs a restored job, and the receiving cluster may still have log format 5.
+            // Drop the request to kill the handler. No handler runs a restored job, and the receiving cluster may still
+            // have log format 5, which cannot store that request.
             if end.cancellation == Cancellation::Kill {
                 end.cancellation = Cancellation::Plain;
             }

@@ -1,4 +1,4 @@
-//! Finds the topics that have lost records at or after an address of the log.
+//! Finds the topics in which records were deleted that were written at or after a given log index.
 
 use std::sync::Arc;
 
@@ -11,10 +11,12 @@ impl State {
         self.topics.trims.since(from, self.next_index())
     }
 
-    /// Returns whether a record below the start of `topic` may have had the address `from` or a later one. Ignores the
-    /// records that the cluster's retention has deleted. The answer is exact only in the growing index segment.
+    /// Returns whether `topic` may have deleted, from its start, a record that was first written at the log index
+    /// `from` or later. Ignores the records that the cluster's retention has deleted. The answer is exact only in the
+    /// growing index segment.
     pub fn may_have_trimmed(&self, topic: &Topic, mut from: u64) -> bool {
-        // Nothing is known of the topic that had this name before.
+        // The topic was deleted or recreated after `from`. Nothing is known about the records of the earlier topic with
+        // this name, so assume that some were affected.
         if topic.generation() > u64::from(!topic.exists()) && topic.created_index > from {
             return true;
         }

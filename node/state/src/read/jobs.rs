@@ -30,7 +30,7 @@ use crate::{
 /// How long [`State::kept_ms`] keeps reporting that a job was removed early.
 const EARLY_SHOWN_MS: u64 = 3_600_000;
 
-/// What the state knows of a job.
+/// The state's information about one job, including where its data, result and errors are stored in the log.
 #[derive(Clone, Debug, Default)]
 pub struct JobView {
     /// The job's description for the client. The caller must still add the data, the result and the full error texts
@@ -69,7 +69,8 @@ pub enum JobData {
 }
 
 impl State {
-    /// Returns the number of ended jobs and released results, which [`Self::max_ended_jobs`] limits.
+    /// Returns the number of ended jobs plus the results in `results.<queue>` topics. [`Self::max_ended_jobs`] limits
+    /// this sum.
     pub fn ended_jobs(&self) -> u64 {
         self.jobs.cards.finished() + self.topics.totals().results
     }
@@ -93,15 +94,16 @@ impl State {
     pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
         let known = self.known_job(queue, job, now_ms);
         // The result may be in `results.<queue>` although no card points to it, so also search that topic by id. This
-        // happens if the result is older than the register, or was not stored by the job's finish.
+        // happens if the result was stored before the queue began to keep cards, or was not stored together with the
+        // job's acknowledgement.
         let since_ms = match &known {
             Some(view) if view.details.state != JobStatus::Done || view.result != StoredResult::None => {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
             // The request names a serial that the state does not know. Do not search by id, because that could find the
-            // result of another job with the same id. Only a job that is older than the queue's register is still
-            // searched by id.
+            // result of another job with the same id. The exception is a job that was stored before the queue began to
+            // keep cards.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.number_of(queue).is_none_or(|number| {
                     Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -151,8 +153,8 @@ impl State {
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
         let card = self.jobs.cards.get(number, slot);
         let standing = self.standing(number, slot, card.as_ref(), now_ms).or_else(|| {
-            // For a job without a card, ask the group. The group remembers some of the jobs that ended before the
-            // queue's register was created.
+            // For a job without a card, ask the group. The group remembers some of the jobs that ended before the queue
+            // began to keep cards.
             let offset = slot
                 .offset()
                 .filter(|offset| card.is_none() && *offset < register.first_offset)?;
@@ -410,8 +412,8 @@ impl State {
         }
     }
 
-    /// Searches backwards for jobs that were enqueued before the queue's register was created. Returns the highest
-    /// offset below `end` at which such a job may exist.
+    /// Searches backwards for jobs that were enqueued before the queue began to keep cards. Returns the highest offset
+    /// below `end` at which such a job may exist.
     fn older_job_below(&self, register: &Register, end: u64) -> Option<u64> {
         let end = end.min(register.first_offset);
         let reached = self

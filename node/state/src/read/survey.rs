@@ -19,7 +19,7 @@ fn step_size() -> usize {
     if crate::mutant::has_tiny_steps() { 3 } else { 1_024 }
 }
 
-/// The size of a part of the log.
+/// The live and dead bytes in a part of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub live_bytes: u64,

@@ -111,7 +111,8 @@ impl Streams {
         require(!overlaps, StreamRefusal::FiltersOverlap)
     }
 
-    /// Notes the newest message of a stream, and returns the stream's definition. Returns `None` for a plain topic.
+    /// Records `record` as the newest message of its stream, and returns the stream's definition. Returns `None` for a
+    /// plain topic.
     pub(crate) fn note_stored(&mut self, record: &Record) -> Option<&StreamDefinition> {
         let stream = self.by_name.get_mut(&record.topic)?;
         let extras = record.extras();

@@ -140,9 +140,9 @@ impl Streams {
                     time.downtime_ms += lead_ms.abs_diff(known_ms);
                 }
             }
-            // No downtime is counted in the two remaining cases: there is no earlier lead to compare with, or the earlier
-            // lead came from an unsynchronised clock in this term. In the second case, any change is only that clock's
-            // error.
+            // Count no downtime in the two remaining cases. Either there is no earlier lead (cluster time minus the
+            // replicated clock) to compare with. Or the earlier lead came from an unsynchronised clock in this term, so
+            // any change is only that clock's error.
             _ => {}
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);

@@ -72,8 +72,8 @@ impl Streams {
 
     fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut WorkBudget) {
         work.spend(WorkBudget::REMOVAL);
-        // Remove the message with `consume`, which does not schedule a review of the stream's consumers. No review is
-        // needed, because no consumer waits for this message.
+        // Remove the message with `consume`, which does not schedule a later check of the stream's consumers for
+        // deleted messages. That check is unnecessary, because no consumer waits for this message.
         let dropped = topics.consume(name, |topic| _ = topic.remove(offset));
         self.tasks.end_schedules(name, &dropped);
     }

@@ -18,7 +18,7 @@ use wiber_protocol::{
 use super::*;
 use crate::{Applied, Change, ChoiceLimits, Consumer, Delivery, Key, Plan, State, consumers::NodeRotation};
 
-/// A state with the stream `S`, whose ids are duplicates for a second.
+/// A state with the stream `S`, whose duplicate window is one second.
 struct Case {
     state: State,
     clock_ms: u64,
@@ -52,7 +52,7 @@ fn definition(subjects: &[&str], replaces: u64) -> StreamOp {
     }
 }
 
-/// A consumer with two pending messages, two attempts and a timeout of 100 ms.
+/// Returns a consumer definition with at most two pending messages, two attempts and a timeout of 100 ms.
 fn worker(filters: &[&str]) -> ConsumerDefinition {
     ConsumerDefinition {
         filters: patterns(filters),
@@ -479,7 +479,7 @@ fn attempts(ack_timeout_ms: u64, max_deliveries: u64) -> wiber_protocol::setting
     settings
 }
 
-/// Turning on the order makes the consumer wake at the deadline that the last message has, too.
+/// After `order: key` is turned on, the consumer must also wake at the deadline of the last message.
 #[test]
 fn a_new_order_leaves_running_messages_alone_and_each_gets_its_dead_letter() {
     let mut case = Case::new();

@@ -169,7 +169,8 @@ impl State {
         (found, Some(position))
     }
 
-    /// Visits the few jobs that hold a unique name. A successor is delayed, so it comes first.
+    /// Visits the few jobs that hold a unique name. A job that waits for the name is stored as a delayed job, so it is
+    /// visited first.
     fn search_holders<T>(
         &self,
         number: u64,
@@ -233,7 +234,7 @@ impl State {
                 card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
             complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))
         };
-        // The key of a delayed job is only in its message.
+        // Treat the key of a delayed job as unknown, because it is stored only in the job's message.
         let known_key = || Some(self.key_of_job(register, slot.offset()?, || card?.letter));
         let has_key = |wanted: &str| known_key().is_none_or(|key| key == Some(wanted));
         let is_in_lane =
@@ -243,7 +244,7 @@ impl State {
             && filter.lane.as_deref().is_none_or(is_in_lane)
     }
 
-    /// Returns how many parts of a key name its lane in this queue.
+    /// Returns how many leading parts of a key form the name of its lane in this queue.
     pub fn lane_parts(&self, queue: &str) -> u64 {
         self.consumers
             .get(&Key::queue(queue))

@@ -23,8 +23,8 @@ use crate::{
 const PAGE_BYTES: u64 = 1 << 20;
 const PASSED_CHILDREN: usize = 65_536;
 const VISITED_CHILDREN: usize = 2_048;
-/// The search for a hindrance examines the first open children of a join, up to this number. It examines a later child
-/// only if it has not yet examined any child in the same queue.
+/// The search for the reason why a parent is blocked examines the first open children of a join, up to this number. It
+/// examines a later child only if it has not yet examined any child in the same queue.
 const FIRST_CHILDREN: usize = 16;
 const EXAMINED_JOBS: usize = 64;
 
@@ -49,7 +49,7 @@ impl State {
             .join()
     }
 
-    /// Returns how many children of a join need not be sent to the log again.
+    /// Returns how many children of a join are already stored, so that the parent need not send them again.
     pub fn listed_children(&self, queue: &str, serial: u64, join: &str) -> u64 {
         let join = self
             .join_named(queue, serial, join)
@@ -88,7 +88,8 @@ impl State {
         (shown.started_ms, shown.ended_ms) = (moment(step.start_ms), step.end_ms.map(moment));
         let join = step.join().and_then(|id| self.jobs.joins.get(id));
         shown.children = join.map(|join| join.counts);
-        // `step.end_ms` says when the handler got past the join, which includes the time until a worker was free.
+        // For an ended join, show the time at which its last child ended. `step.end_ms` is later, because it includes
+        // the wait for a free worker to continue the handler.
         let ended =
             join.filter(|join| join.is_complete || (join.is_listed && join.has_all_ends() && !join.renews()));
         if let Some(date_ms) = ended.and_then(|join| join.outcome.date_ms) {
@@ -113,8 +114,8 @@ impl State {
         record.sleeps_in = sleeping.map(|step| self.shown_step(card, step));
     }
 
-    /// Fills in the fields that only a job's full details have: steps, parent and hindrance. `may_read` says whether the
-    /// user may see the jobs of a given queue.
+    /// Fills in the fields that only a job's full details have: its steps, its parent, and the reason why it is
+    /// blocked. `may_read` says whether the user may see the jobs of a given queue.
     pub fn add_steps(
         &self,
         queue: &str,
@@ -138,8 +139,8 @@ impl State {
             .parent
             .and_then(|link| self.parent_of(link))
             .filter(|parent| may_read(&parent.queue));
-        // Even a job without steps can be held up, because a sleeping job may have locked its key. So also look for a
-        // hindrance whenever the queue has sleeping jobs.
+        // Even a job without steps can be blocked, because a sleeping job may have locked its key. So also look for the
+        // reason whenever the queue has sleeping jobs.
         let has_sleepers = self
             .consumers
             .get(&self.key_of(number))

@@ -30,7 +30,8 @@ fn state_of(written: &[Written]) -> State {
     for (key, ends_key, expires) in written {
         let extras = Extras {
             key: key.clone(),
-            // An expired tombstone would also delete other records.
+            // Never make a record both a tombstone and expiring, because an expired tombstone would also delete other
+            // records.
             ends_key: *ends_key && key.is_some() && !expires,
             ttl_ms: expires.then_some(1),
             ..Extras::default()

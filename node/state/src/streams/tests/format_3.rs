@@ -1,4 +1,4 @@
-//! Tests the rules that begin with log format 3, where a comparison with `nats-server` cannot reach them.
+//! Tests those rules of log format 3 that the comparison with `nats-server` cannot exercise.
 
 use wiber_protocol::stream_op::{Life, Timing};
 
@@ -8,7 +8,7 @@ use crate::{Snapshot, StateLimits};
 const HOUR_MS: u64 = 3_600_000;
 
 impl Case {
-    /// Switches to format 3, and changes the stream, which stems from format 2.
+    /// Creates a stream in log format 2, switches to format 3, and then applies `change` to the stream.
     fn switched(change: impl FnOnce(&mut StreamDefinition, &mut TopicSettings)) -> Self {
         let (mut case, mut op) = (Self::new(), definition(&["s.>"], 2));
         case.state.apply(
@@ -26,7 +26,7 @@ impl Case {
         case
     }
 
-    /// Lets time pass with restarts, and returns the stored offsets.
+    /// Advances time by `ms`, with restarts of the state in between, and returns the stored offsets.
     fn after(&mut self, ms: u64) -> Vec<u64> {
         self.clock_ms += ms;
         for _ in 0..30 {
