@@ -1,8 +1,9 @@
-//! Follows the ends of thousands of topics over a few connections, for a program that reads for many others.
+//! Follows the new records of thousands of topics over a few connections, for a program that reads on behalf of many
+//! clients.
 //!
-//! A *tail* is a subscription without a task or a connection of its own. It cannot make its node wait, so it starts at the
-//! topic's end, and the program reads older records by pages. Only the commands of ordinary subscribers are used, so older
-//! nodes serve tails, too.
+//! A *tail* is a subscription without a task or a connection of its own. A tail cannot apply backpressure to its node,
+//! so it starts at the topic's end, and the program reads older records by pages. Only the commands of ordinary
+//! subscribers are used, so older nodes serve tails, too.
 
 mod ends;
 mod positions;
@@ -22,10 +23,12 @@ use crate::{
     Client, DetailedPage, Inner, Read, ReadError, RecordDetails, Restart, connection_error::ConnectionError,
 };
 
-/// A node allows 1,024 subscriptions on a connection. Beyond this number, another connection is opened.
+/// Maximum number of tails on one shared connection (a trunk), because a node allows 1,024 subscriptions on a
+/// connection. Beyond this number, another connection is opened.
 const TAILS_PER_TRUNK: usize = 1_000;
 
-/// The offsets of a topic at one moment, and the origin for which they are valid.
+/// The first and the next offset of a topic at one moment, with the cluster and the topic creation for which they are
+/// valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicEnd {
     /// The first offset that is not deleted.
@@ -53,11 +56,11 @@ pub enum TailEvent {
     Connected {
         node: Arc<str>,
         next_offset: u64,
-        /// Up to this log entry, the topic's offsets have not begun again.
+        /// The topic is known not to have been recreated up to this log entry.
         log_index: u64,
     },
     Record(Box<RecordDetails>),
-    /// The tail connects again by itself.
+    /// The connection was lost for this reason. The tail reconnects by itself.
     Disconnected(Arc<str>),
     /// The last event. `None` means that the node refused the tail; an ordinary subscription would report the reason.
     Ended(Option<Restart>),
@@ -73,7 +76,7 @@ pub struct Tails {
 
 #[derive(Default)]
 struct Trunks {
-    /// Each tail holds a reference to its trunk.
+    /// The open shared connections (trunks). The references are weak, because the tails keep their trunks alive.
     open: Vec<Weak<Trunk>>,
     last_node: usize,
     last_id: u64,
@@ -124,8 +127,8 @@ impl Tails {
         Ok((page, source.cluster.zip(origin)))
     }
 
-    /// Follows `topic` from `end` on. The nodes take turns. `tell` must not block, because other tails wait for it. An earlier
-    /// tail of the same topic may end.
+    /// Follows `topic` from `end` on, and passes its events to `tell`. New tails are spread over the nodes round-robin.
+    /// `tell` must not block, because that would delay other tails. An earlier tail of the same topic may end.
     pub fn follow(&self, topic: Arc<str>, end: &TopicEnd, tell: impl Fn(TailEvent) + Send + 'static) -> Tail {
         let mut trunks = self.trunks.lock().unwrap_or_else(PoisonError::into_inner);
         let (node, id) = (self.client.after(trunks.last_node), trunks.last_id + 1);

@@ -174,7 +174,8 @@ impl Client {
                 .retry_until(&own.into(), Repeat::Idempotent, until, judge)
                 .await?
             {
-                // The line is valid, so the node does not know the option.
+                // The command is valid, so a usage error means that the node is too old for the option. Send the change
+                // again without the option.
                 Err(TopicError::Rejected(reason)) if reason.starts_with("ERR usage") => {}
                 answer => return answer,
             }
@@ -205,7 +206,8 @@ impl Inner {
             Some(Reply::Refused { .. }) => TopicError::Rejected(explained(line)),
             _ => return self.judge_failure(line),
         };
-        // An earlier attempt may still arrive when the cause of the refusal is gone.
+        // If an earlier attempt may have taken effect, report the outcome as unknown. That attempt may still arrive
+        // when the cause of the refusal is gone.
         Outcome::Done(Err(if may_be_made {
             TopicError::Unknown(error.to_string())
         } else {

@@ -43,9 +43,10 @@ pub(crate) struct Wire {
     splitter: LineSplitter,
     /// See [`crate::Outside::connect_reader`].
     pub(crate) is_shared: bool,
-    /// `None` without a meter.
+    /// Limits the memory for received data. `None` if the client has no memory meter.
     pub(crate) intake: Option<InputMeter>,
-    /// The worker for whom the connection pulls. The node keeps that name until it gets another one.
+    /// The worker identity that was last sent for pulls on this connection. The node keeps that identity until it gets
+    /// another one.
     pub(crate) puller: Option<std::sync::Arc<wiber_protocol::job::WorkerInfo>>,
     keepalive: Duration,
     /// Since when the client has been waiting for data or, after a `PING`, for its answer. `None` after data has
@@ -97,8 +98,8 @@ impl Wire {
         })
     }
 
-    /// Asks for the origin of `topic`, before any other command. Returns `None` if the node is too old to tell, or if the
-    /// user lacks the right to the topic: then the next command is refused, too.
+    /// Asks when `topic` was created (`ORIGIN`), before any other command. Returns `None` if the node is too old for
+    /// this request, or if the user lacks the right to the topic. In the second case, the next command is refused, too.
     pub(crate) async fn origin(&mut self, topic: &str) -> Result<Option<OriginLine>, ConnectionError> {
         if self.cluster.is_none() {
             return Ok(None);
@@ -154,7 +155,7 @@ impl Wire {
         Ok(())
     }
 
-    /// Returns whether a part of a line or answer has arrived, whose rest may wait for the meter.
+    /// Returns whether a line or an answer has partly arrived. The rest may be waiting for the meter to grant memory.
     pub(crate) fn is_receiving(&mut self) -> bool {
         let intake = self.intake.as_ref();
         intake.is_some_and(|intake| intake.unfinished_bytes(self.splitter.buffer()) > 0)

@@ -19,7 +19,8 @@ pub fn parse_list(text: &str) -> Result<Vec<NodeSpec>, AddressError> {
         address: address.to_owned(),
         reason,
     };
-    // The password may contain a separator, so no part of the text is quoted.
+    // Refuse a text that may contain a password, and quote no part of it in the error, because the password may contain
+    // a separator.
     if text.contains(['@', '?', '=']) {
         return Err(error(
             crate::text::HIDDEN,
@@ -31,7 +32,8 @@ pub fn parse_list(text: &str) -> Result<Vec<NodeSpec>, AddressError> {
     if words.is_empty() {
         return Err(error(text, "it is empty"));
     }
-    // `box 9102` and `box:9101,9102` must not add a node of this machine.
+    // Refuse a bare port in a list, as in `box 9102` or `box:9101,9102`. It would otherwise be read as a node on this
+    // machine.
     if words.len() > 1 && words.iter().any(|word| is_number(word.trim_start_matches(':'))) {
         return Err(error(text, "in a list, each port needs its host"));
     }

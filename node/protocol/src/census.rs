@@ -1,10 +1,10 @@
-//! Decides which cluster a list of addresses stands for.
+//! Decides to which cluster a list of addresses belongs.
 //!
-//! The problem: a node of another cluster can take the address of a stopped node. After a restore, on the other hand, the
-//! same addresses rightly lead to a new cluster.
+//! The problem: a node of another cluster can take the address of a stopped node. After a restore, on the other hand,
+//! the same addresses rightly lead to a new cluster.
 //!
-//! The method: each address votes for the cluster of its node. Without a majority, the members that the answering nodes
-//! list tell to whom the silent addresses belong.
+//! The method: each address votes for the cluster of its node. If no cluster has a majority, the member lists of the
+//! answering nodes show to which cluster the silent addresses belong.
 
 #[cfg(test)]
 mod tests;
@@ -16,7 +16,7 @@ use crate::{address::host_and_port, config::NodeSpec, line::NodesLine, status::N
 /// How long a client still waits for more answers after [`Progress::Likely`].
 pub const GRACE: Duration = Duration::from_millis(150);
 
-/// The answers of a client's addresses.
+/// A vote among a client's addresses: stores which cluster the node at each address has reported.
 #[derive(Clone, Debug)]
 pub struct Census {
     votes: Vec<(NodeSpec, Option<NodesLine>)>,
@@ -31,7 +31,7 @@ pub enum Progress {
     Decided,
 }
 
-/// The cluster that the addresses stand for.
+/// The cluster to which the addresses belong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
     pub cluster_id: String,
@@ -39,7 +39,7 @@ pub struct Choice {
     pub is_majority: bool,
 }
 
-/// The error for addresses that do not stand for a single cluster. The text names the cause and the fix.
+/// The error for addresses that do not belong to a single cluster. The text names the cause and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Doubt(String);
@@ -50,7 +50,8 @@ struct Candidate<'a> {
     voter: &'a NodeSpec,
     line: &'a NodesLine,
     answers: usize,
-    /// The answers, plus the silent addresses that the cluster lists as its members.
+    /// The number of addresses that voted for the cluster, plus the silent addresses that the cluster lists as its
+    /// members.
     covered: usize,
 }
 
@@ -154,7 +155,7 @@ impl Census {
         }))
     }
 
-    /// Returns an error unless the addresses stand for the cluster `cluster_id`, or for none at all.
+    /// Returns an error unless the addresses belong to the cluster `cluster_id`, or to no cluster at all.
     pub fn check(&self, cluster_id: &str) -> Result<(), Doubt> {
         match self.choice()? {
             Some(choice) if choice.cluster_id != cluster_id => Err(Doubt(format!(
@@ -196,13 +197,15 @@ impl Census {
         candidates
     }
 
-    /// Returns a member of a cluster that shows that the addresses were meant for another cluster.
+    /// Returns a member in `line` that is not among the census's addresses. Such a member shows that the addresses were
+    /// meant for another cluster.
     fn stranger_in<'a>(&self, line: &'a NodesLine) -> Option<&'a NodeSpec> {
-        // Behind forwarded ports or other host names, no address matches, and the members prove nothing.
+        // Return `None` if no member has one of the addresses. That is normal behind forwarded ports or other host
+        // names, so the member list proves nothing.
         let mut members = line.nodes.iter();
         let (member, voter) = members.find_map(|member| Some((member, self.address(member)?)))?;
         let has_names = member.id == voter.id;
-        // A member with a new name may have replaced one of the given nodes.
+        // Ignore a member with a new name, because it may have replaced one of the given nodes.
         let is_new_name =
             |member: &NodeSpec| has_names && self.votes.iter().all(|(voter, _)| voter.id != member.id);
         (line.nodes.iter()).find(|member| self.address(member).is_none() && !is_new_name(member))

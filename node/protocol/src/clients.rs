@@ -25,15 +25,15 @@ pub struct ConnectedClient {
     pub port: String,
     pub address: String,
     pub user: Option<String>,
-    /// What a NATS client calls itself.
+    /// The name that a NATS client has given itself.
     pub name: Option<String>,
     pub since_ms: i64,
     pub subscriptions: Vec<String>,
     pub subscription_count: u64,
-    /// The messages and acknowledgements that the client has sent.
+    /// The number of messages and acknowledgements that the client has sent.
     pub sent: u64,
     pub received: u64,
-    /// The output that waits for the client.
+    /// The number of bytes that wait to be sent to the client.
     pub backlog_bytes: u64,
 }
 

@@ -90,7 +90,8 @@ impl Reader {
         Ok(())
     }
 
-    // The integer functions do not call `take`, because creating its slices would take most of the decoding time.
+    // Reads one byte. The integer readers do not call `take`, because creating its slices would take most of the
+    // decoding time.
 
     #[inline]
     pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {

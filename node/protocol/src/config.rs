@@ -65,7 +65,7 @@ pub struct ConfigFile {
     pub tls: Option<TlsEntry>,
     /// Without this list, every client has all rights.
     pub users: Option<Vec<UserEntry>>,
-    /// Whether the warning about a node that is open to strangers is silenced, and `users` need no `tls`.
+    /// If true, the warning about a node that anyone can access is silenced, and `users` is allowed without `tls`.
     #[serde(default)]
     pub insecure: bool,
     /// Names that lead to any of the nodes, such as that of a load balancer.
@@ -75,7 +75,7 @@ pub struct ConfigFile {
     pub cluster_id: Option<String>,
 }
 
-/// How far apart the nodes are. It decides how long they wait for each other, so all nodes must have the same value.
+/// How far apart the nodes are. This sets the timeouts between the nodes, so all nodes must have the same value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkKind {

@@ -1,9 +1,11 @@
 //! Recognises the errors that deny access. Each function takes an error's text, with or without `ERR `.
 
-/// A running program ends when the nodes have denied it access for this long. A shorter denial can be part of a change of passwords.
+/// A running program exits when the nodes have denied it access for this long. It tolerates a shorter denial, which can
+/// occur while passwords are being changed.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Returns whether a connection was given up because of a password or a certificate. Another node may accept them.
+/// Returns whether the error says that a connection failed because of a password or a certificate. Another node may
+/// accept the same credentials.
 pub fn is_of_connection(text: &str) -> bool {
     matches!(first_word(text), Some("unauthorized" | "untrusted"))
 }

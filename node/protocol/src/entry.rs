@@ -42,7 +42,7 @@ pub enum EntryKind {
     Membership = 2,
     /// A retention decision in log format 1, see [`Cut`].
     Cut = 3,
-    /// A decision about limits, retention or cleaning in log format 2, see [`crate::upkeep`].
+    /// A decision about limits, retention or log cleaning (compaction) in log format 2, see [`crate::upkeep`].
     Upkeep = 4,
 }
 

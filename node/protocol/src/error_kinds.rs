@@ -19,7 +19,7 @@ pub fn cause(job: &ListedJob) -> String {
         .as_ref()
         .or(job.error.as_ref())
         .map(|error| cause_line(error, None));
-    // If the last attempt got no answer, the error of an earlier attempt does not explain it.
+    // If the last attempt got no answer, report that instead of the stored error, which belongs to an earlier attempt.
     let cause = match (
         job.reason.as_deref(),
         error.as_deref().filter(|line| !line.is_empty()),
@@ -76,7 +76,7 @@ fn folded(cause: &str) -> String {
     pieces(cause).map(|(_, folded)| folded).collect()
 }
 
-/// Returns a short name for the kind of a job's error, which tells nothing of its text.
+/// Returns a short hash that identifies the kind of a job's error, without revealing the error's text.
 pub fn kind(job: &ListedJob) -> String {
     let mut hasher = std::hash::DefaultHasher::new();
     folded(&cause(job)).hash(&mut hasher);

@@ -118,7 +118,7 @@ pub struct TraceEvent {
     /// The offset of the last record of a deliver event. A record has no offset yet at its publish event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
-    /// The event concerns the entries from this one to `log_index`.
+    /// The index of the first log entry that the event concerns. `log_index` is the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_index: Option<u64>,
     /// The Lamport times of the first and the last record that the event concerns. They rise strictly along the log.

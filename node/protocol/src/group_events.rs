@@ -1,13 +1,13 @@
-//! The newest events of a consumer group, so that people can see where the records of a lost member went. A first
-//! delivery and its acknowledgement add nothing.
+//! The newest events of a consumer group, which show where the records of a lost member went. First deliveries and
+//! their acknowledgements are not recorded.
 
 use crate::{
     codec::Compact,
     group_report::{GroupEvent, GroupEventKind as Kind, OffsetRange},
 };
 
-/// Maximum number of events about members, and of other events. The oldest event of the same sort is dropped, so a flood
-/// of timeouts does not displace a lost member.
+/// Maximum number of events about members, and separately of all other events. When one category is full, its oldest
+/// event is dropped, so a flood of timeouts does not displace the event about a lost member.
 const MAX_EVENTS: usize = 24;
 /// Maximum number of offset ranges in an event. Further records are only counted.
 const MAX_RANGES: usize = 8;
@@ -26,7 +26,7 @@ crate::wire! { Compact:
 }
 
 impl Events {
-    /// Notes that a member joined, or that it left with the records `held`.
+    /// Adds an event for a member that joined, or that left while it held the records `held`.
     pub fn note_member(
         &mut self,
         at_ms: i64,
@@ -48,7 +48,7 @@ impl Events {
         self.push(event);
     }
 
-    /// Notes what happened to a record.
+    /// Adds an event about the record at `offset`, or merges it into a recent event of the same kind.
     pub fn note(&mut self, at_ms: i64, kind: Kind, member: Option<u64>, from: Option<u64>, offset: u64) {
         let same = (self.0.iter_mut().rev())
             .take_while(|event| event.at_ms > at_ms - MERGE_MS)

@@ -25,7 +25,8 @@ pub const MAX_REPORTED_GROUPS: usize = 100;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicGroups {
     pub at_ms: i64,
-    /// False if the nodes tell only the `summary` of each group, because of their version or the gateway's rights.
+    /// False if the nodes report only the `summary` of each group, because they are too old or the gateway lacks the
+    /// rights.
     pub is_detailed: bool,
     pub log_start_offset: u64,
     pub high_watermark: u64,
@@ -35,8 +36,8 @@ pub struct TopicGroups {
     pub delayed: u64,
     /// If the topic is a NATS stream, the subjects that it stores.
     pub nats_subjects: Option<Vec<String>>,
-    /// The publish times of selected records: records at round distances from the newest one, and each group's oldest open
-    /// record.
+    /// The publish times of selected records: those at round distances from the newest record, and each group's oldest
+    /// unfinished record.
     pub times: Vec<RecordTime>,
     /// The number of groups, including those that are left out.
     pub group_count: u64,
@@ -52,7 +53,7 @@ pub struct RecordTime {
     pub at_ms: i64,
 }
 
-/// A consumer group of a topic, with the facts that decide whether it needs a person.
+/// A consumer group of a topic, with the facts that decide whether it needs an operator's attention.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupSummary {
@@ -66,8 +67,8 @@ pub struct GroupSummary {
 }
 
 impl GroupSummary {
-    /// Returns the progress that the node has reported. Otherwise derives it from the summary's other fields, and assumes
-    /// that all `dead_letters` are open.
+    /// Returns the progress that the node has reported. If the node has reported none, derives the progress from the
+    /// summary's other fields, and assumes that none of the `dead_letters` was redriven or dropped.
     pub fn progress(&self) -> Cow<'_, Progress> {
         let of_line = || Cow::Owned(self.plain_progress(self.dead_letters));
         self.progress.as_deref().map_or_else(of_line, Cow::Borrowed)
@@ -138,14 +139,14 @@ pub struct GroupReport {
     /// The offsets of up to 1,000 cancelled jobs from the topic's start on, as far as the group remembers them.
     #[serde(default)]
     pub cancelled: Vec<OffsetRange>,
-    /// `cancelled` tells nothing about the offsets above this one. `null` if it is complete.
+    /// The highest offset up to which the list `cancelled` is complete. `null` if the list is complete for all offsets.
     #[serde(default)]
     pub cancelled_through: Option<u64>,
     /// No record from this offset on was delivered.
     pub undelivered_from: u64,
     /// The records that were delivered and are not acknowledged.
     pub pending: Vec<PendingRecords>,
-    /// Only in the report about a single group.
+    /// The connected members. Filled only in the report about a single group.
     pub members: Vec<GroupMember>,
     /// The newest events, oldest first. Only in the report about a single group.
     pub events: Vec<GroupEvent>,
@@ -155,13 +156,13 @@ pub struct GroupReport {
     /// The settings of a group in log format 3.
     #[serde(default)]
     pub config: Option<GroupConfig>,
-    /// Whether the jobs are shared between lanes.
+    /// Whether the group divides its jobs into lanes by their keys.
     #[serde(default)]
     pub has_lanes: bool,
-    /// The keys that wait for a person to redrive or drop their dead letters. At most 100 are listed.
+    /// The keys that are blocked until an operator redrives or drops their dead letters. At most 100 are listed.
     #[serde(default)]
     pub parked: Vec<ParkedKey>,
-    /// Up to 100 keys whose later messages wait. Missing for the role `look`.
+    /// Up to 100 keys whose later messages wait for an earlier one. Missing for gateway users with the role `look`.
     #[serde(default)]
     pub locked: Vec<LockedKey>,
     /// The number of all keys whose later messages wait, including unlisted ones.
@@ -177,7 +178,8 @@ pub struct GroupReport {
     /// The offsets of the dead-letter topic that were redriven or dropped. Only the newest 1,024 ranges are listed.
     #[serde(default)]
     pub settled: Vec<OffsetRange>,
-    /// Only for a NATS consumer, which has no members or events. It has a dead-letter topic only on request.
+    /// The details of a NATS consumer; `null` for other groups. A NATS consumer has no members or events, and has a
+    /// dead-letter topic only on request.
     pub nats: Option<NatsConsumer>,
 }
 
@@ -215,7 +217,8 @@ pub struct NatsConsumer {
     pub is_push: bool,
     /// The number of records that wait for an acknowledgement. The report may list only the oldest of them.
     pub pending: u64,
-    /// No new record is delivered while this many wait. `null` if records need no acknowledgement.
+    /// No new record is delivered while this many records are unacknowledged. `null` if records need no
+    /// acknowledgement.
     pub max_pending: Option<u64>,
 }
 
@@ -259,7 +262,7 @@ pub struct GroupMember {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupEvent {
-    /// Rises with each event.
+    /// The event's sequence number, which rises with each event.
     pub number: u64,
     pub at_ms: i64,
     pub kind: GroupEventKind,
@@ -306,7 +309,8 @@ pub struct DeadLetter {
     pub deliveries: u32,
     /// `ack_timeout`, `nack`, `reject`, `member_left` or `not_acknowledged`.
     pub reason: String,
-    /// The worker's last error, the key and the start of the body. They are empty for the role `look`.
+    /// The worker's last error. This field, the key and the start of the body are empty for gateway users with the role
+    /// `look`.
     #[serde(default)]
     pub error: String,
     #[serde(default)]
@@ -328,7 +332,7 @@ pub struct LockedKey {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupList {
     pub count: u64,
-    /// The number of groups that need a person.
+    /// The number of groups that need an operator's attention.
     pub trouble_count: u64,
     /// The number of groups that match the filter.
     pub matching: u64,
@@ -339,7 +343,7 @@ pub struct GroupList {
     pub deferred: Vec<DeferredGroup>,
 }
 
-/// A group that delivers nothing until a time.
+/// A group that delivers nothing until a given time, because a worker has deferred the whole group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeferredGroup {
@@ -354,7 +358,7 @@ pub struct ListedGroup {
     /// In this summary, `dead_letters` counts only the open dead letters, like `open_letters` in the group's report.
     pub summary: GroupSummary,
     pub parked_keys: u64,
-    /// The rate of the topic.
+    /// The topic's recent rate of records per second.
     pub records_per_s: f64,
 }
 
@@ -375,7 +379,8 @@ impl OffsetRange {
     }
 }
 
-/// Keeps [`MAX_REPORTED_GROUPS`] groups, sorted by name: those that are worst off, and then those with the largest lag.
+/// Truncates the list to [`MAX_REPORTED_GROUPS`] groups, and sorts it by name. The least healthy groups are kept first,
+/// and then those with the largest lag.
 pub fn keep_most_lagging(groups: &mut Vec<GroupSummary>) {
     let harm = |group: &GroupSummary| group.progress.as_ref().map(|progress| progress.rank().0);
     groups.sort_by_key(|group| std::cmp::Reverse((harm(group), group.lag)));

@@ -1,6 +1,7 @@
 //! The documents about single jobs of a queue, from log format 5 on (`docs/work-reference.md`).
 //!
-//! An id can be used again, and then names its newest job. A *serial* is a number that names one job of a queue for good.
+//! An id can be reused, and then refers to the newest job with that id. A *serial* is a number that identifies one job
+//! of a queue permanently.
 
 mod cause;
 mod figures;
@@ -18,7 +19,8 @@ use crate::jobs::JobState;
 
 /// The first log format in which nodes keep the records of jobs.
 pub const JOBS_FORMAT: u32 = 5;
-/// The first log format that keeps the promises of children and unique names together with all other features.
+/// The first log format in which the guarantees for child jobs and unique names hold in combination with all other
+/// features.
 pub const FLOWS_FORMAT: u32 = 6;
 
 /// The header with a job's name.
@@ -49,11 +51,12 @@ pub enum OnDuplicate {
     /// Nothing is stored, and the answer names the other job.
     #[default]
     Keep,
-    /// The other job is cancelled. If it has started, it goes on, and the new job waits for its end.
+    /// The new job replaces the other job, which is cancelled. If the other job has already started, it continues, and
+    /// the new job waits for its end.
     Replace,
 }
 
-/// What a job can have beyond the options of a message.
+/// The options that a job has in addition to those of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobOptions {
@@ -64,7 +67,8 @@ pub struct JobOptions {
     pub max_deliveries: Option<u64>,
     pub unique: Option<String>,
     pub on_duplicate: OnDuplicate,
-    /// A replacement is due at most this long after the first job of its series was enqueued.
+    /// Limits how far replacements can postpone a unique job: a replacement is due at most this long after the first of
+    /// the replaced jobs was enqueued.
     pub max_delay_ms: Option<u64>,
     /// How long the result is kept. The default is the job's header `result-ttl-ms`, or else an hour. With 0, no result is
     /// kept.
@@ -85,7 +89,8 @@ pub struct Enqueued {
     pub id: String,
     /// Whether nothing was stored, because the id or the unique name belongs to another job.
     pub duplicate: bool,
-    /// Tells the job from others with the same id. It is absent if the cluster has no record of the job.
+    /// The number that distinguishes this job from others with the same id. Absent if the cluster has no record of the
+    /// job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<u64>,
 }
@@ -115,7 +120,7 @@ pub enum JobStatus {
     Waiting,
     Running,
     Retrying,
-    /// It waits for a signal, a time or its children, and holds no worker.
+    /// The job waits for a signal, a time or its children, and occupies no worker.
     Sleeping,
     Dead,
     Done,
@@ -184,9 +189,9 @@ impl From<JobState> for JobStatus {
 pub enum AttemptOutcome {
     Done,
     Failed,
-    /// The worker has refused the job for good.
+    /// The worker has rejected the job, so that it gets no further attempt.
     Rejected,
-    /// The worker has put the job off, so the attempt does not count.
+    /// The worker has postponed the job, so the attempt does not count.
     Deferred,
     TimedOut,
     /// The worker's connection has ended, or its node was lost.
@@ -195,7 +200,7 @@ pub enum AttemptOutcome {
     Stopped,
     /// The job has gone to sleep, so the attempt does not count.
     Slept,
-    /// The handler has listed other children than before, which makes the job dead.
+    /// The handler has listed different child jobs than in an earlier run, which makes the job dead.
     OtherChildren,
 }
 
@@ -216,7 +221,7 @@ pub struct Attempt {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_host: Option<String>,
     pub started_ms: i64,
-    /// `null` while the attempt runs, like `outcome`.
+    /// When the attempt ended. Like `outcome`, this is `null` while the attempt runs.
     pub ended_ms: Option<i64>,
     pub outcome: Option<AttemptOutcome>,
     pub error: Option<String>,
@@ -234,11 +239,11 @@ pub struct Attempt {
 #[non_exhaustive]
 pub struct JobRecord {
     pub id: String,
-    /// Tells the job from others with the same id.
+    /// The number that distinguishes this job from others with the same id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<u64>,
     pub name: Option<String>,
-    /// `null` once the job's data has gone, like `text`.
+    /// The job's key. Like `text`, this is `null` once the job's data has been deleted.
     pub key: Option<String>,
     /// The job's data, if it is text.
     pub text: Option<String>,
@@ -257,7 +262,7 @@ pub struct JobRecord {
     /// The content type of the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_type: Option<String>,
-    /// Why a done job lacks its result. If this is absent, too, the handler has returned nothing.
+    /// Why a done job lacks its result. If both the result and this field are absent, the handler has returned nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_missing: Option<String>,
     /// The last error of a job that is not done.
@@ -284,7 +289,8 @@ pub struct JobRecord {
     pub user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enqueued_ms: Option<i64>,
-    /// When a delayed or retrying job is due, or a wait times out. It is absent while a job waits for the one that has its unique name.
+    /// When a delayed or retrying job is due, or when its wait times out. Absent while the job waits for another job
+    /// with the same unique name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -317,17 +323,18 @@ pub struct JobFilter {
     pub state: Option<JobStatus>,
     pub name: Option<String>,
     pub key: Option<String>,
-    /// The job is in this lane.
+    /// Selects only jobs in this lane.
     pub lane: Option<String>,
-    /// The job is retrying or dead, and its error is of this kind. The gateway's count of errors names the kinds.
+    /// Selects only retrying or dead jobs whose error is of this kind. The kinds are listed in the gateway's count of
+    /// errors.
     pub kind: Option<String>,
-    /// The job has exactly this unique name. Jobs that have ended match only if `state` asks for them.
+    /// Selects only jobs with exactly this unique name. Jobs that have ended match only if `state` asks for them.
     pub unique: Option<String>,
-    /// The job's id, name, key, data, result or an error contains this text, in any case of ASCII letters.
+    /// Selects only jobs whose id, name, key, data, result or error contains this text, ignoring ASCII case.
     pub find: Option<String>,
-    /// The job was enqueued at this time or later, in milliseconds since the Unix epoch.
+    /// Selects only jobs that were enqueued at this time or later, in milliseconds since the Unix epoch.
     pub since_ms: Option<u64>,
-    /// The job was enqueued at this time or earlier. A dead job must also have died by then.
+    /// Selects only jobs that were enqueued at this time or earlier. A dead job must also have died by then.
     pub until_ms: Option<u64>,
     /// The `next` of the previous answer.
     pub next: Option<String>,
@@ -341,7 +348,8 @@ pub struct JobFilter {
 #[non_exhaustive]
 pub struct JobPage {
     pub jobs: Vec<JobRecord>,
-    /// Continues the search. It is `null` only if the search has reached the oldest job, so a page can be empty and have a `next`.
+    /// The cursor with which to continue the search. It is `null` only if the search has reached the oldest job, so a
+    /// page can be empty and have a `next`.
     pub next: Option<String>,
     /// Present if the filter has `visits`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -349,7 +357,7 @@ pub struct JobPage {
     pub scan: Option<JobScan>,
 }
 
-/// What a person can do with jobs.
+/// An operator's action on jobs: retry or cancel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Steering {
     /// Runs a delayed or retrying job now, and a dead one again.
@@ -388,12 +396,13 @@ pub struct WorkerInfo {
     pub knows_steps: bool,
 }
 
-/// What a node answers to a worker that has named itself.
+/// A node's answer to a worker that has identified itself with [`WorkerInfo`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WorkerTerms {
     pub name: String,
-    /// With this limit, a worker can refuse a large message while its handler still runs.
+    /// The cluster's maximum message size. With this limit, a worker can refuse a large message while its handler still
+    /// runs.
     pub max_message_bytes: u64,
 }
 

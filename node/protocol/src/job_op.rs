@@ -1,4 +1,4 @@
-//! What the records of the log say about single jobs, from log format 5 on.
+//! The operations on single jobs that log records can carry, from log format 5 on.
 
 mod step;
 
@@ -19,21 +19,22 @@ pub const NOTES_TOPIC: &str = "job notes";
 /// The headers of notes. A result that was not stored has [`crate::jobs::HEADER_RESULT_ERROR`] instead.
 pub const HEADER_CONTENT_TYPE: &str = "content-type";
 pub const HEADER_ERROR_KIND: &str = "error-kind";
-/// On an error: the name of the join whose children have caused it.
+/// The header of an error note that names the join whose children have caused the error.
 pub const HEADER_FAILED_JOIN: &str = "failed-join";
-/// On a record that cancels jobs: their workers shall kill the handlers' processes. It counts from log format 6 on.
+/// The header of a cancellation that asks the jobs' workers to kill the handlers' processes. It takes effect from log
+/// format 6 on.
 pub const HEADER_KILL: &str = "kill";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobOp {
-    /// The message is a job with these terms.
+    /// The message is a job with these options.
     Enqueue(Terms),
     /// The message is the result or the error of the answer that precedes it. It is stored only if that answer has taken effect.
     Note {
         queue: Arc<str>,
         receipt: Receipt,
     },
-    /// The record also joins a queue's group or pulls from it, for this worker.
+    /// The record is a join of a queue's group or a pull from it, and this is the worker that makes the request.
     Worker(Arc<WorkerInfo>),
     /// The record is not a message. It retries or cancels the jobs with these serials.
     Steer {
@@ -57,12 +58,13 @@ impl JobOp {
     }
 }
 
-/// What a node has checked before it lets a user cancel a delayed message. Another message can take the id before the commit.
+/// The condition under which a delayed message may be cancelled. A node checks the user's right beforehand, but another
+/// message can take the id before the commit, so the state machine checks this condition again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cancellable {
-    /// The message that was written at this place of the log.
+    /// Only the message that was written at this position of the log may be cancelled.
     At { log_index: u64, ordinal: u32 },
-    /// A plain message, or a job of this user.
+    /// Only a plain message, or a job of this user, may be cancelled.
     Own(Option<Arc<str>>),
 }
 
@@ -75,13 +77,13 @@ pub enum Replaceable {
     Undelayed,
 }
 
-/// The options of a job that `apply` acts on. The others are headers.
+/// The options of a job that the state machine (`apply`) acts on. The other options are stored as headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
     pub priority: i8,
     pub max_deliveries: Option<u64>,
     pub unique: Option<Unique>,
-    /// `None` in a cluster without users.
+    /// The user who enqueues the job. `None` in a cluster without users.
     pub user: Option<Arc<str>>,
     pub may_replace: Replaceable,
     /// Whether the job has the outcomes of a plain message, so that a duplicate id fails its whole batch.
@@ -115,13 +117,15 @@ pub enum JobOutcome {
     PriorityInOrder,
     /// The result or the error was not stored.
     NoteDropped,
-    /// If `is_full`, the queue had no room to retry or cancel the remaining jobs.
+    /// The result of retrying or cancelling jobs. If `is_full`, the queue had no capacity to retry or cancel the
+    /// remaining jobs.
     Steered {
         count: u32,
         skipped: u32,
         is_full: bool,
     },
-    /// A step or signal that has a value to keep is `Published` instead.
+    /// The result of a step or a signal. If the step or signal has a value to store, its outcome is `Published`
+    /// instead.
     Stepped(Stepped),
     StepRefused(StepRefusal),
 }

@@ -1,4 +1,4 @@
-//! The documents about queues, and about the fate of a group's jobs (`docs/work.md`).
+//! The documents about queues, and about the states of a group's jobs (`docs/work.md`).
 
 mod code;
 
@@ -12,16 +12,17 @@ use crate::{
     work::DEFAULT_BACKOFF_MS,
 };
 
-/// The group of a queue.
+/// The name of the consumer group that every queue has.
 pub const QUEUE_GROUP: &str = "workers";
-/// What an operator who moves a queue must know. An ended job has given up its unique name, and the state has forgotten it.
+/// The warning for an operator who moves a queue's position back. An ended job has released its unique name, and the
+/// cluster no longer remembers that name.
 pub const REPLAY_WARNING: &str = "ended jobs that a move brings back have no unique names, so they can run beside other jobs of those names";
 /// The results of a topic's jobs are in the topic whose name has this prefix.
 pub const RESULTS_PREFIX: &str = "results.";
 /// The headers of a result. They distinguish it from the result of another group, or of an earlier job with the same id.
 pub const HEADER_JOB_GROUP: &str = "job-group";
 pub const HEADER_JOB_OFFSET: &str = "job-offset";
-/// The header of a record that stands for a result which could not be stored. Its value is the cause.
+/// The header of a placeholder record for a result that could not be stored. Its value is the cause.
 pub const HEADER_RESULT_ERROR: &str = "result-error";
 /// The default and the maximum number of jobs in a [`JobList`].
 pub const LISTED_JOBS: u64 = 100;
@@ -30,26 +31,26 @@ pub const MAX_LISTED_JOBS: u64 = 1_000;
 pub const MAX_NAMED_JOBS: usize = 10_000;
 /// Maximum length of [`JobQuery::find`], in bytes.
 pub const MAX_FIND_BYTES: usize = 256;
-/// Maximum number of cancelled jobs that a group has not reached yet.
+/// Maximum number of jobs that can be cancelled before the group's position has reached them.
 pub const MAX_CANCELLED_AHEAD: usize = 65_536;
 
-/// Where a job is. Each record that a group selects is in exactly one state.
+/// The state of a job. Each record that a group selects is in exactly one state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// It has had no attempt yet, or was redriven.
+    /// The job has had no attempt yet, or was redriven.
     #[default]
     Waiting,
     Running,
-    /// It has failed or was deferred, and waits for its next attempt.
+    /// The job has failed or was deferred, and waits for its next attempt.
     Retrying,
-    /// It has a dead letter that is neither redriven nor dropped.
+    /// The job has a dead letter that is neither redriven nor dropped.
     Dead,
     Done,
-    /// It was cancelled, purged, replaced under its key, or dropped as a dead letter.
+    /// The job was cancelled, purged, replaced under its key, or dropped as a dead letter.
     Cancelled,
-    /// A limit, a time to live or the cluster's retention has deleted it before its end.
+    /// A limit, a time to live or the cluster's retention has deleted the job before it ended.
     Lost,
 }
 
@@ -89,7 +90,8 @@ pub struct JobCounts {
     pub retrying: u64,
     pub dead: u64,
     pub done: u64,
-    /// Under a filter, this and `lost` can include records that the filter would have skipped.
+    /// The number of cancelled jobs. If the group has a filter, this count and `lost` can include records that the
+    /// filter would have skipped.
     pub cancelled: u64,
     pub lost: u64,
 }
@@ -133,23 +135,23 @@ pub struct JobQuery {
     pub limit: Option<u64>,
 }
 
-/// Where the newest message with some id is.
+/// The result of a search for the newest message with a given id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Whereabouts {
-    /// It has got this offset. The record may be deleted by now.
+    /// The message was stored at this offset. The record may be deleted by now.
     Stored {
         offset: u64,
     },
     Delayed,
-    /// It was cancelled while it was delayed.
+    /// The message was cancelled while it was delayed.
     Cancelled,
     /// The search has reached its limit, and can go on below this offset.
     Earlier {
         offset: u64,
     },
-    /// It was never published, or was deleted long ago.
+    /// The message was never published, or was deleted long ago.
     Unknown,
 }
 
@@ -177,7 +179,7 @@ pub struct JobList {
 pub struct ListedJob {
     pub offset: u64,
     pub state: JobState,
-    /// `null` once the record is deleted, like `key` and `error`.
+    /// The job's id. Like `key` and `error`, this is `null` once the record is deleted.
     pub id: Option<String>,
     pub key: Option<String>,
     /// The number of attempts so far.
@@ -190,7 +192,7 @@ pub struct ListedJob {
     pub cause: Option<String>,
     /// When a retrying job is due, in milliseconds since the Unix epoch.
     pub next_attempt_ms: Option<i64>,
-    /// For a running job, the address or else the node of its member, or `pull`.
+    /// For a running job, its worker: the member's address if known, or else the member's node, or `pull`.
     pub worker: Option<String>,
     /// For a dead job, the offset of its dead letter.
     pub dead_offset: Option<u64>,
@@ -207,7 +209,7 @@ pub struct ListedJob {
     /// The job's own limit of attempts, if it has one in place of the queue's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u64>,
-    /// Whether a retrying job only sleeps in a wait or a join.
+    /// Whether a job that is listed as retrying has not failed, but sleeps in a wait or a join.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sleeping: bool,
 }
@@ -216,7 +218,7 @@ pub struct ListedJob {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobsToRun {
-    /// This also ends a `defer` of the whole group.
+    /// All retrying jobs. This also ends a `defer` of the whole group.
     All,
     Offsets(Vec<u64>),
 }
@@ -235,7 +237,7 @@ pub enum JobsToCancel {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum DeferScope {
-    /// Nothing else.
+    /// Only the deferred job itself.
     #[default]
     Job,
     /// All jobs of the group that do not run yet.
@@ -261,7 +263,7 @@ pub struct Queue {
     pub scheduled: u64,
     /// The number of members. Recent pulls count as one.
     pub workers: u64,
-    /// Done jobs are deleted only if this is `done`.
+    /// The retention mode of the queue's topic. Done jobs are deleted only if this is `done`.
     pub retention: Retention,
     pub keep_done_ms: u64,
     #[serde(flatten)]
@@ -279,7 +281,7 @@ pub struct Queue {
     /// How long ended jobs are really kept, in milliseconds. Present only while a limit or a full disk deletes them early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_ms: Option<u64>,
-    /// How many of the retrying jobs only sleep in a wait or a join.
+    /// How many of the jobs that are counted as retrying have not failed, but sleep in a wait or a join.
     #[serde(default)]
     pub sleeping: u64,
     /// The jobs that were cancelled or replaced while they were delayed, from log format 5 on. `counts` lacks them.
@@ -304,13 +306,14 @@ impl Queue {
 #[non_exhaustive]
 pub struct QueueChanges {
     pub group: GroupChanges,
-    /// It changes only a topic that is new or has `retention: done`.
+    /// How long done jobs are kept. This setting changes only a topic that is new or has `retention: done`.
     pub keep_done_ms: Option<u64>,
 }
 
 wire! { Compact: struct QueueChanges { group, keep_done_ms } }
 
-/// Returns the settings of a new queue's group. `apply` uses them, so they belong to log format 4.
+/// Returns the settings of a new queue's group. The state machine (`apply`) uses them, so they are part of log format
+/// 4.
 pub fn queue_defaults() -> GroupPolicy {
     GroupPolicy {
         max_deliveries: 10,

@@ -37,15 +37,15 @@ pub enum LaneWait {
     Paused,
     /// A worker has deferred the whole group.
     Deferred,
-    /// The group still sorts its backlog into lanes.
+    /// The group is still sorting its backlog into lanes.
     Sorting,
     LanePaused,
     LaneDeferred,
     LaneMaxRunning,
     LaneRate,
-    /// Its jobs wait for their next attempts.
+    /// The lane's jobs wait for their next attempts.
     Backoff,
-    /// Its jobs wait for earlier ones of their keys.
+    /// The lane's jobs wait for earlier jobs with the same keys.
     Order,
     /// The cluster has too many retrying jobs, and this lane has the most.
     TooManyRetrying,
@@ -54,7 +54,7 @@ pub enum LaneWait {
     MaxRunning,
     Rate,
     NoWorker,
-    /// A job may start as soon as a worker is free and the lane has its turn.
+    /// A job may start as soon as a worker is free and the scheduler picks this lane.
     Turn,
 }
 
@@ -103,7 +103,7 @@ pub struct LaneList {
 pub struct LaneRun {
     pub lane: String,
     pub start_ms: i64,
-    /// `null` while it runs.
+    /// When the attempt ended. `null` while it runs.
     pub end_ms: Option<i64>,
     pub has_failed: bool,
 }
@@ -113,14 +113,14 @@ pub struct LaneRun {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ListedLane {
-    /// `(none)` has the jobs without a key.
+    /// The lane's name. The lane `(none)` has the jobs without a key.
     pub lane: String,
     pub waiting: u64,
     pub running: u64,
     pub retrying: u64,
-    /// Why its waiting and retrying jobs do not start. `null` if it has none.
+    /// Why the lane's waiting and retrying jobs do not start. `null` if the lane has no such jobs.
     pub why: Option<LaneWait>,
-    /// When a rate or a deferral lets it go on, in milliseconds since the Unix epoch.
+    /// When a rate limit or a deferral lets the lane continue, in milliseconds since the Unix epoch.
     pub until_ms: Option<i64>,
     /// The settings in effect: the lane's own, or else the group's defaults for lanes.
     #[serde(flatten)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Life {
-    /// The job whose finish has published the message, if its group still remembers that.
+    /// The job that published this message when it finished, if that job's group still remembers it.
     pub origin: Option<Job>,
     /// Up to 100 groups of the topic.
     pub groups: Vec<GroupLife>,
@@ -24,7 +24,7 @@ pub struct Job {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupLife {
     pub group: String,
-    /// Oldest first.
+    /// What the group has done with the message, oldest step first.
     pub steps: Vec<LifeStep>,
     /// Steps up to this cluster time may be forgotten, in Unix milliseconds.
     pub forgotten_until_ms: Option<i64>,
@@ -40,7 +40,7 @@ pub struct LifeStep {
     /// Cluster time, in Unix milliseconds.
     pub at_ms: i64,
     pub kind: LifeStepKind,
-    /// The number of deliveries so far. A redrive starts it again.
+    /// The number of deliveries so far. A redrive resets this count.
     pub attempt: u64,
     /// For `delivered` the member, or 0 for a pull. For `dead_lettered` and `produced`, the offset of the new record.
     pub number: u64,

@@ -52,7 +52,7 @@ pub struct SegmentSummary {
     pub bytes: u64,
 }
 
-/// Returns at most `count` positions of `all`, with `wanted` as near to their middle as possible.
+/// Returns a range of at most `count` positions within `all`, with `wanted` as near to its middle as possible.
 pub fn around(wanted: u64, all: RangeInclusive<u64>, count: u64) -> RangeInclusive<u64> {
     let (first, last) = all.into_inner();
     let start = wanted

@@ -24,8 +24,8 @@ pub struct Members {
 pub struct MemberLine {
     #[serde(flatten)]
     pub member: MemberStatus,
-    /// Whether the leader has heard from the member recently. Without a leader: whether the answering node is connected to
-    /// the member. `null` if that is unknown, because another node leads.
+    /// Whether the leader has had recent contact with the member. If there is no leader: whether the answering node is
+    /// connected to the member. `null` if that is unknown, because another node leads.
     #[serde(default)]
     pub alive: Option<bool>,
     /// The number of log entries that the member does not have yet. `null` if that is unknown.
@@ -70,8 +70,9 @@ pub enum Action {
     Replace,
 }
 
-/// The header of `POST /members` with the [`Members::membership_index`] that the client has just seen. If the members have changed
-/// since, the answer is 412. So a copy of the request cannot take effect after a repetition has succeeded.
+/// The header of `POST /members` with the [`Members::membership_index`] that the client has just seen. If the members
+/// have changed since, the answer is 412. This keeps a delayed copy of the request from taking effect after a retry has
+/// succeeded.
 pub const HEADER_SEEN_INDEX: &str = "wiber-membership-index";
 
 /// The body of `POST /members`.

@@ -14,7 +14,8 @@ use crate::{group_report::GroupSummary, line::TopicDetails};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TopicOrder {
-    /// Topics in trouble, then topics with groups, then busy topics. Without a filter, the topics are grouped in families.
+    /// Topics with problems first, then topics with groups, then busy topics. Without a filter, the topics are grouped
+    /// in families by their name prefix.
     #[default]
     Attention,
     Rate,
@@ -52,7 +53,7 @@ impl TopicOrder {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct OverviewQuery {
-    /// A part of the name, `^` and the start of the name, or a pattern.
+    /// Selects topics by name: a substring of the name, `^` followed by a prefix of the name, or a topic pattern.
     pub filter: String,
     /// The order of the topics.
     pub sort: TopicOrder,
@@ -83,7 +84,7 @@ pub struct Overview {
     pub matching: u64,
     /// The number of matching topics on earlier pages.
     pub skipped: u64,
-    /// A plain list has one family, without a prefix.
+    /// The listed topics, grouped by name prefix. An ungrouped list has a single family without a prefix.
     pub families: Vec<TopicFamily>,
     /// The value of `after` for the next page. `null` on the last page.
     pub next_after: Option<String>,
@@ -108,7 +109,7 @@ pub struct TopicFamily {
     /// Whether these are the topics in trouble, of all families. Then `prefix` is empty.
     #[serde(default)]
     pub is_troubled: bool,
-    /// Includes the topics that `rows` leaves out.
+    /// The sums over all topics of the family, including those that `rows` leaves out.
     pub totals: TopicTotals,
     pub rows: Vec<TopicRow>,
 }
@@ -120,7 +121,7 @@ pub struct TopicRow {
     pub details: TopicDetails,
     /// Whether the topic would refuse a message of its average size.
     pub is_full: bool,
-    /// The groups that are worst off, the worst one first.
+    /// The least healthy groups, the worst one first.
     pub groups: Vec<GroupSummary>,
     pub group_count: u64,
     /// The number of stored dead letters of all groups.

@@ -62,7 +62,8 @@ impl Pattern {
 
     /// Returns whether this pattern matches every topic that the pattern `other` matches.
     pub fn covers(&self, other: &str) -> bool {
-        // Taken as a name, a `*` or `>` of `other` is matched only by a wildcard. A `*` is too narrow for `>`, though.
+        // Match `other` as if it were a topic name, so that only a wildcard matches its `*` or `>`. Check `>`
+        // separately, because a `*` is too narrow to cover it.
         let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(REST);
         self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
     }
@@ -110,7 +111,7 @@ impl Pattern {
     }
 }
 
-/// Most parts are short, and for them a loop is quicker than `memchr`.
+/// Returns the position of the first dot. Most parts are short, and for them a loop is quicker than `memchr`.
 fn first_dot(name: &[u8]) -> Option<usize> {
     const SHORT: usize = 16;
     let near = name.iter().take(SHORT).position(|byte| *byte == b'.');

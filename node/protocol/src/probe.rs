@@ -75,8 +75,9 @@ pub struct ClockAnswer {
     pub reading_ns: u32,
     pub course: Option<AnnouncedCourse>,
     pub is_synchronised: bool,
-    /// Whether the node would start cluster time from the wall clocks: it is a voter, sees that a majority of wall
-    /// clocks agree, and has no cluster time, or one that is ahead of these clocks and must be set back.
+    /// Whether the node is ready to start cluster time from the wall clocks. This needs three things: the node is a
+    /// voter; it sees that a majority of wall clocks agree; and it has no cluster time yet, or its cluster time is
+    /// ahead of these clocks and must be set back.
     pub may_found: bool,
     /// The injected error of the node's wall clock in nanoseconds, for display only.
     pub injected_ns: Option<i64>,

@@ -4,24 +4,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::{codec::Compact, jobs::JobCounts, lanes::LaneWait};
 
-/// A dismissal hides a harm for this long. Lost and dead jobs stay dismissed until there are new ones.
+/// How long a dismissed warning ([`Harm`]) stays hidden. Warnings about lost and dead jobs stay hidden until there are
+/// new such jobs.
 pub const DISMISSED_MS: u64 = 24 * 3_600_000;
 
-/// Why a group needs a person. Earlier variants are worse.
+/// A problem of a group that needs an operator's attention. Earlier variants are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Harm {
-    /// Jobs were deleted lately before the group had ended them.
+    /// Jobs were recently deleted before the group had finished them.
     Lost,
     /// Every attempt fails.
     Failing,
     /// Workers take jobs and do not answer.
     Hung,
-    /// Jobs could start, and nobody asks for them.
+    /// Jobs could start, but no worker asks for them.
     NoWorker,
-    /// Dead jobs hold up the later ones of their keys.
+    /// Dead jobs block the later jobs with the same keys.
     Parked,
     /// A large share of the attempts fails.
     Unreliable,
@@ -64,26 +65,27 @@ impl Harm {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Progress {
-    /// What needs a person, the worst first.
+    /// The problems that need an operator's attention, the worst first.
     pub harms: Vec<Harm>,
-    /// The further harms, which somebody has dismissed.
+    /// The further problems, whose warnings an operator has dismissed.
     pub dismissed: Vec<Harm>,
     /// The job counts. `lost` is reset after 24 hours without a loss, and by a dismissal. `done` and `cancelled` are 0.
     pub counts: JobCounts,
     pub parked_keys: u64,
-    /// How many of the retrying jobs only sleep, and how many of the waiting ones wait for the key of a sleeper. Neither does
-    /// any harm. The second number is an estimate if there are many such keys.
+    /// How many of the retrying jobs only sleep. The next field counts the waiting jobs that wait for the key of a
+    /// sleeping job; that count is an estimate if there are many such keys. Neither kind of job counts as a problem.
     pub sleeping: u64,
     pub behind_sleepers: u64,
-    /// Whether jobs with steps could start, and the group's workers do not know steps.
+    /// Whether jobs with stored steps could start, but the group's workers do not support steps.
     pub lacks_worker_for_steps: bool,
-    /// The rates are measured over about five seconds. A failure is an attempt that was nacked or rejected, timed out or
-    /// lost its worker.
+    /// The jobs done per second. This rate and the rate of failures are measured over about five seconds. A failure is
+    /// an attempt that was nacked or rejected, timed out or lost its worker.
     pub done_per_s: f64,
     pub failed_per_s: f64,
-    /// The share of failures among the attempts of about two minutes, from 0 to 1. It begins again after 20 successes in a row.
+    /// The share of failures among the attempts of about the last two minutes, from 0 to 1. It is reset after 20
+    /// successes in a row.
     pub failed_share: f64,
-    /// For how long jobs have been open while none was done or went to sleep.
+    /// For how long the group has had unfinished jobs without any job getting done or going to sleep.
     pub stalled_ms: u64,
     /// For how long every attempt has failed, and how many of these attempts have timed out.
     pub failing_ms: u64,
@@ -108,7 +110,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Returns the counts without the sleepers and the jobs behind them.
+    /// Returns the job counts without the sleeping jobs and the jobs that wait for their keys.
     pub fn awake(&self) -> JobCounts {
         JobCounts {
             waiting: self.counts.waiting.saturating_sub(self.behind_sleepers),
@@ -117,8 +119,8 @@ impl Progress {
         }
     }
 
-    /// Returns a value that is higher for a less healthy group: first by its worst harm, and then by the number of affected
-    /// jobs.
+    /// Returns a value that is higher for a less healthy group: first by its worst problem, and then by the number of
+    /// affected jobs.
     pub fn rank(&self) -> (usize, u64) {
         let JobCounts {
             waiting,

@@ -66,7 +66,7 @@ pub fn size(text: &str) -> Option<u64> {
         return None;
     };
     let unit_bytes = match unit.to_ascii_lowercase().as_str() {
-        // `1.000 B` has a thousands separator.
+        // Refuse a fraction of bytes, because the dot in `1.000 B` is a thousands separator.
         "b" | "byte" | "bytes" if !number.contains('.') => 1,
         "kb" => 1_000,
         "mb" => 1_000_000,

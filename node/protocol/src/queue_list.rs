@@ -23,7 +23,7 @@ pub struct QueueCounts {
     pub retrying: u64,
     pub sleeping: u64,
     pub dead: u64,
-    /// Like `cancelled` and `lost`, this includes the jobs that are no longer stored.
+    /// The number of done jobs. Like `cancelled` and `lost`, this includes the jobs that are no longer stored.
     pub done: u64,
     pub cancelled: u64,
     pub lost: u64,
@@ -65,7 +65,7 @@ pub struct QueueRow {
 }
 
 impl QueueRow {
-    /// Without a node's `progress`, the row has the harms that the counts show.
+    /// Creates a row. If the node has reported no `progress`, the row's problems are derived from the queue's counts.
     pub fn new(queue: Queue, progress: Option<Progress>) -> Self {
         let (of, paused) = (queue.counts, queue.settings.paused);
         let harms = [
@@ -103,7 +103,7 @@ impl QueueRow {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueTotals {
     pub count: u64,
-    /// The number of queues that need a person.
+    /// The number of queues that need an operator's attention.
     pub trouble_count: u64,
     pub paused_count: u64,
     pub jobs: QueueCounts,
@@ -128,8 +128,8 @@ pub struct QueueList {
     pub all: QueueTotals,
     /// The number of queues that match the filter.
     pub matching: u64,
-    /// Up to 100 of the matching queues, sorted by their worst harm and then by name. A queue whose whole name is the filter
-    /// comes first.
+    /// Up to 100 of the matching queues, sorted by their worst problem and then by name. A queue whose name equals the
+    /// filter comes first.
     pub queues: Vec<QueueRow>,
     /// Whether the cluster keeps the records of jobs, which it does from log format 5 on.
     pub has_records: bool,

@@ -85,8 +85,8 @@ pub struct Record {
     pub group_op: Option<GroupOp>,
     /// The key, the time to live and other fields. A record that has any of them needs log format 2.
     pub extras: Option<Box<Extras>>,
-    /// The client's connection, if it has a name. It only decides whether the record is applied, so only
-    /// [`Batch::encode_for`] writes it, from log format 5 on, and only [`Batch::decode`] reads it.
+    /// The client's connection, if that has a name. This field only decides whether the record is applied. So only
+    /// [`Batch::encode_for`] writes the field, from log format 5 on, and only [`Batch::decode`] reads it.
     pub sender: Option<Sender>,
     pub body: Bytes,
 }
@@ -165,7 +165,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Encodes each record in its oldest log format.
+    /// Encodes each record in the oldest log format that can store it.
     pub fn encode(&self) -> Bytes {
         self.encode_for(0)
     }

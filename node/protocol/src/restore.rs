@@ -1,7 +1,7 @@
-//! Bringing topics back from a backup: what `wiber restore --topic` sends to `POST /restore`.
+//! Restoring topics from a backup: what `wiber restore --topic` sends to `POST /restore`.
 //!
-//! A restore is a series of numbered records. The state takes each number once and in order, so any request can be repeated on any
-//! node. Only `wiber_state` knows what the records mean.
+//! A restore is a series of numbered records. The state machine accepts each number once and in order, so any request
+//! can be repeated on any node. Only `wiber_state` interprets the records.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -31,15 +31,15 @@ impl Restored {
     pub const ABORT: u64 = u64::MAX;
 }
 
-/// The body of a request. It has at most [`crate::import::MAX_REQUEST_BYTES`]. One without batches only asks whether this user can
-/// restore topics into this cluster.
+/// The body of a restore request, of at most [`crate::import::MAX_REQUEST_BYTES`]. A request without batches only asks
+/// whether this user can restore topics into this cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     /// Encoded batches. Each is committed after the one before.
     pub batches: Vec<Bytes>,
 }
 
-/// The answer to a request: where its restore stands.
+/// The answer to a request: the current state of its restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {

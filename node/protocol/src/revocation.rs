@@ -1,8 +1,9 @@
-//! Revoking a connection, so that no copy of a repeated request takes effect later.
+//! Revoking a connection, so that no delayed copy of a repeated request takes effect later.
 //!
-//! A client that gets no answer repeats its request elsewhere. The first copy may still wait in a frozen node or in the
-//! network. So a client names each connection on which it changes something, and revokes that name before it repeats a
-//! request. A record carries its connection as a [`Sender`], and `apply` refuses the records of revoked ones.
+//! A client that gets no answer repeats its request on another node. The first copy may still wait in a frozen node or
+//! in the network. So a client names each connection on which it changes something, and revokes that name before it
+//! repeats a request. A record carries its connection as a [`Sender`], and the state machine (`apply`) refuses the
+//! records of revoked connections.
 //!
 //! ```text
 //! sender     = user: u16 · name: u64 · opened_index: varint
@@ -21,7 +22,8 @@ pub const REVOCATIONS_FORMAT: u32 = 5;
 pub const MAX_REVOKED_NAMES: usize = 1_000;
 /// The reason of the `ERR unavailable` that answers each change on a revoked connection.
 pub const REVOKED_REASON: &str = "this connection is revoked, so nothing was changed: open a new one";
-/// The header of `POST /import` that names the request like a connection: a name, a space, and a [`Sender::opened_index`].
+/// The header of `POST /import` that gives the request a revocable name, as a connection has. Its value is the name, a
+/// space, and a [`Sender::opened_index`].
 pub const HEADER_CONNECTION: &str = "wiber-connection";
 /// The header of `POST /import` with the names to revoke first, separated by spaces.
 pub const HEADER_REVOKE: &str = "wiber-revoke";

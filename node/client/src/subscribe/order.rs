@@ -42,7 +42,7 @@ impl Order {
         }
     }
 
-    /// Returns an empty buffer with the same hold time, which knows no earlier records.
+    /// Returns a new, empty buffer with the same hold time, which remembers none of the earlier records.
     pub(super) fn renewed(&self) -> Self {
         Self::new(self.hold, self.meter.clone())
     }
@@ -58,7 +58,8 @@ impl Order {
         self.buffer.push(self.now_us(), origin, bytes, (record, held));
     }
 
-    /// Removes and returns the next record that is due, if there is one. All are due while memory is scarce.
+    /// Removes and returns the next record that is due, if there is one. While the memory budget is scarce, every
+    /// record counts as due.
     pub(super) fn pop(&mut self) -> Option<Box<RecordDetails>> {
         if (self.meter.as_ref()).is_some_and(|meter| meter.is_scarce(Holding::HeldBack)) {
             return self.pop_any();

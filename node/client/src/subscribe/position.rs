@@ -76,7 +76,8 @@ impl Position {
         Ok(here)
     }
 
-    /// Moves the position past the end of a table, whose last records a node may have left out.
+    /// Moves the position past `end`, the last offset of a table. The node may have left out the last records before
+    /// that offset.
     pub(super) fn pass(&mut self, end: u64) {
         if let Self::Offset(next) = self {
             *next = end.saturating_add(1).max(*next);

@@ -49,11 +49,11 @@ impl From<ConnectionError> for Disconnect {
     }
 }
 
-/// Whether the present node is asked for `DELETED` lines.
+/// Whether the subscription asks its current node for `DELETED` lines.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DeletionLines {
     Asked,
-    /// The node is too old.
+    /// The node is too old to send `DELETED` lines.
     Refused,
 }
 
@@ -70,7 +70,7 @@ pub(super) struct SubscriptionTask {
     pub(super) pending_restart: Option<PendingRestart>,
     pub(super) order: Option<Order>,
     pub(super) is_table: bool,
-    /// `None` unless the application wants to know of deletions in a pattern.
+    /// `None` unless the application has asked for reports of deleted records in a pattern subscription.
     pub(super) deletions: Option<DeletionLines>,
     /// Set until the table is complete: the highest offset that a node has named as the table's end, or 0.
     pub(super) table_end: Option<u64>,
@@ -153,7 +153,8 @@ impl SubscriptionTask {
         }
     }
 
-    /// Subscribes at the current position. With `kept`, a pattern starts there although retention has deleted later records.
+    /// Subscribes at the current position. If `kept` is true, a pattern subscription starts at that position even
+    /// though retention has deleted some of the later records.
     fn subscribe(&mut self, wire: &mut Wire, kept: bool) -> Result<(), ConnectionError> {
         let topic = self.pattern.as_str();
         let command = KeySubscribeCommand {
@@ -189,7 +190,8 @@ impl SubscriptionTask {
         Ok(wire)
     }
 
-    /// Takes the answer to the `ORIGIN` that follows a `SUBSCRIBE`.
+    /// Handles the answer to the `ORIGIN` that follows a `SUBSCRIBE`. Restarts the subscription if the topic was
+    /// recreated meanwhile.
     fn confirm(&mut self, line: OriginLine) -> Result<(), Disconnect> {
         if (self.unconfirmed.as_ref()).is_some_and(|origin| origin.has_restarted(line)) {
             self.origin.clear_topic();
@@ -309,7 +311,8 @@ impl SubscriptionTask {
                     if let Position::After(after) = self.position
                         && after < start
                     {
-                        // Topics with settings may still have records before `start`.
+                        // Subscribe again with `--kept`, because topics with their own settings may still have records
+                        // before `start`.
                         deleted = Some((after, start));
                         self.subscribe(&mut wire, true)?;
                     } else {
@@ -341,7 +344,8 @@ impl SubscriptionTask {
     /// Subscribes again at `start`, because the records before it are deleted.
     async fn skip(&mut self, wire: &mut Wire, start: u64, was_connected: bool) -> Result<(), Disconnect> {
         self.denial.send_replace(None);
-        // The topic was deleted, and created again from offset 1.
+        // If `start` is not ahead of the position, the topic was deleted and created again from offset 1. Report a
+        // restart.
         if was_connected && matches!(self.position, Position::Offset(next) if start <= next) {
             self.position = Position::Offset(start);
             self.table_end = self.table_end.and(Some(0));

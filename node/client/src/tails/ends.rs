@@ -1,7 +1,8 @@
-//! Finds the ends of many topics together.
+//! Finds the end offsets of many topics in one batch.
 //!
-//! A node answers a subscription to new records only when it has applied all that was committed. So one such subscription
-//! makes the local reads behind it current. Unlike a strong read, it also succeeds without a majority.
+//! A node answers a subscription to new records only when it has applied all committed entries. So the local reads that
+//! are sent after one such subscription are up to date. Unlike a strong read, the subscription also succeeds without a
+//! majority.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -63,7 +64,8 @@ pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Que
     }
 }
 
-/// A node that is cut off accepts subscriptions, too. It must be asked only if no node has a majority.
+/// Makes an up-to-date node the preferred one. A node that is cut off accepts subscriptions, too, so it must be asked
+/// only if no node has a majority.
 async fn prefer_current_node(client: &Inner, topic: &str) {
     let confirm =
         |node: usize| Box::pin(async move { client.has_newest(node, topic, None).await.map(|()| node) });
@@ -146,7 +148,8 @@ async fn ask(wire: &mut Wire, open: &mut Open) -> Result<(), ConnectionError> {
 fn end_of(cluster: Arc<str>, origin: String, read: String) -> Result<TopicEnd, EndError> {
     let origin = OriginLine::parse(&origin).ok_or(EndError::Refused(origin))?;
     let (log_start_offset, next_offset) = match Reply::parse(&read) {
-        // The topic may have been created between the two answers.
+        // If `ORIGIN` found no topic, treat the topic as empty, because it may have been created between the two
+        // answers.
         Some(Reply::ReadEnd { .. }) if origin.created_index.is_none() => (1, 1),
         Some(Reply::ReadEnd {
             high_watermark,

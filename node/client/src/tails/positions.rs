@@ -1,6 +1,7 @@
 //! The positions of the tails of one connection. Turns a node's lines into events and commands, without I/O.
 //!
-//! Each `SUBSCRIBE` stands between two `ORIGIN`s, because the topic can begin anew just before the node starts it.
+//! An `ORIGIN` is sent before and after each `SUBSCRIBE`, because the topic can be recreated just before the node
+//! starts the subscription.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,13 +15,14 @@ use wiber_protocol::line::{
 use super::{TailEvent, TopicEnd};
 use crate::{Restart, connection_error::ConnectionError, dialer::ClusterId, origin::Origin};
 
-/// One tail.
+/// The state of one tail, which is the subscription to one topic.
 pub(super) struct Followed {
     id: u64,
     next_offset: u64,
     origin: Origin,
     applied_index: u64,
-    /// The number of the `SUBSCRIBE` whose answers count, or 0.
+    /// The sequence number of the tail's current `SUBSCRIBE`, or 0 if there is none. Answers to earlier ones are
+    /// ignored.
     attempt: u64,
     phase: Phase,
     tell: Box<dyn Fn(TailEvent) + Send>,
@@ -55,7 +57,7 @@ impl Followed {
 enum Awaited {
     Origin,
     Subscribed,
-    /// The second `ORIGIN`, with what was known before any record of this subscription.
+    /// The `ORIGIN` after a `SUBSCRIBE`, with the origin as it was known before any record of this subscription.
     Confirmation(Box<Origin>),
 }
 
@@ -67,7 +69,8 @@ pub(super) struct Positions {
     /// The commands that await an answer, each with its topic and attempt. `None` stands for an `UNSUB`.
     awaited: VecDeque<Option<(Awaited, Arc<str>, u64)>>,
     last_attempt: u64,
-    /// Whether a tail waits for [`Self::subscribe_rest`], because the node still has an earlier topic of its name.
+    /// Whether a tail has to wait for [`Self::subscribe_rest`], because the node lags and still has an earlier topic of
+    /// the same name.
     pub has_postponed: bool,
     /// The commands to send.
     pub out: Vec<u8>,
@@ -150,7 +153,7 @@ impl Positions {
         (tail.tell)(TailEvent::Ended(restart));
     }
 
-    /// Takes a line of the node. After an error, the connection must be given up.
+    /// Handles a line from the node. After an error, the caller must close the connection.
     pub(super) fn take(&mut self, line: &str) -> Result<(), ConnectionError> {
         if line.starts_with("RECORD ") {
             return self.take_record(RecordDetails::parse(line)?);

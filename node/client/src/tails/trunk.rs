@@ -50,7 +50,7 @@ impl Changes {
     }
 }
 
-/// Dropping it closes the connection.
+/// One connection that many tails share. Dropping this value closes the connection.
 pub(super) struct Trunk {
     pub first_node: usize,
     changes: Arc<Changes>,
@@ -73,7 +73,7 @@ impl Trunk {
     }
 }
 
-/// Why a connection has ended, and a node that is known to be better.
+/// Why a connection has ended, and the node to try next, if one is known to be more up to date.
 struct Lost(ConnectionError, Option<usize>);
 
 impl From<ConnectionError> for Lost {
@@ -112,7 +112,8 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
         if began.elapsed() >= client.options.keepalive {
             backoff.reset();
         }
-        // A trunk returns to its first node. Otherwise a rolling restart would gather all trunks at one node.
+        // After a lasting connection to another node, go back to the trunk's first node. Otherwise a rolling restart
+        // would gather all trunks at one node.
         let is_away = node != first_node && began.elapsed() >= client.options.attempt_timeout * 3;
         node = better.unwrap_or_else(|| {
             client

@@ -1,5 +1,6 @@
-//! Sizes the reads of a connection by a [`Meter`]. An idle connection has a small buffer, and a long line or answer is
-//! received only after the meter has room for all of it. So half-received lines cannot use up the memory.
+//! Sizes the reads of a connection by the memory budget of a [`Meter`]. An idle connection has a small buffer, and a
+//! long line or answer is received only after the meter has reserved memory for all of it. So half-received lines
+//! cannot use up the memory.
 
 use std::sync::Arc;
 
@@ -19,13 +20,13 @@ const SCARCE_READ_BYTES: usize = 16 << 10;
 pub(crate) struct InputMeter {
     meter: Arc<dyn Meter>,
     buffer: HeldMemory,
-    /// The earlier lines of an answer. `None` if each line stands alone.
+    /// The memory of the lines that have already arrived for a multi-line answer. `None` if each line is independent.
     answer: Option<HeldMemory>,
     room: Option<Room>,
 }
 
 impl InputMeter {
-    /// For a subscription or a member.
+    /// Creates a meter for a subscription or a group member, where each line is independent.
     pub(crate) fn for_records(meter: &Arc<dyn Meter>) -> Self {
         Self {
             meter: meter.clone(),
@@ -35,7 +36,7 @@ impl InputMeter {
         }
     }
 
-    /// For the lines of one answer.
+    /// Creates a meter that counts all lines of one answer together.
     pub(crate) fn for_answer(meter: &Arc<dyn Meter>) -> Self {
         Self {
             answer: Some(HeldMemory::new(meter, Holding::Receiving)),
@@ -53,7 +54,7 @@ impl InputMeter {
         buffer.len() + self.answer.as_ref().map_or(0, HeldMemory::bytes)
     }
 
-    /// Notes that a line was taken from `buffer`.
+    /// Updates the counts after a line was removed from `buffer`.
     pub(super) fn took(&mut self, line_bytes: usize, buffer: &mut BytesMut) {
         match &mut self.answer {
             Some(answer) => answer.set(answer.bytes() + line_bytes),

@@ -1,4 +1,4 @@
-//! What a worker is told after an attempt that got no reply, with scripted nodes.
+//! Tests the result that a worker gets after an attempt without a reply, with scripted nodes.
 
 use std::time::Duration;
 

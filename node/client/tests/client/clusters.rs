@@ -176,7 +176,7 @@ async fn a_record_of_the_old_cluster_does_not_acknowledge_its_offset_in_the_new_
     conn.send(&delivery("old")).await;
     let old = soon(member.next_record()).await.expect("a record");
     node.greet_with("OK nodes b");
-    // The acknowledgement itself finds the new cluster.
+    // The acknowledgement is refused, because the client detects the new cluster while sending it.
     let refused = Err(AckError::NotDelivered { offset: 1 });
     assert_eq!(soon(member.ack(&old)).await, refused);
     let mut conn = accept_reader(&node, 7, 2).await;

@@ -8,7 +8,7 @@ use wiber_client::{Client, Consistency, Holding, Meter, Need, ReadFrom, Room};
 
 use crate::support::{FakeNode, client, options, record, soon};
 
-/// Has room for one answer at a time.
+/// A meter that grants memory to one answer at a time.
 #[derive(Debug)]
 struct OneRoom(Arc<Semaphore>);
 

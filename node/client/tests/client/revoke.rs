@@ -15,7 +15,7 @@ async fn two_nodes() -> [FakeNode; 2] {
     nodes
 }
 
-/// Accepts a connection, and confirms that it first revokes the one with this name.
+/// Accepts a connection, expects that it first revokes the connection called `name`, and confirms the revocation.
 async fn accept_revocation(node: &FakeNode, name: &str) -> NodeConnection {
     let mut conn = node.accept().await;
     conn.expect(&format!("REVOKE {name}")).await;

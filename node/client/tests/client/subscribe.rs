@@ -332,7 +332,7 @@ async fn a_subscription_leaves_a_node_that_lacks_the_newest_records() {
         };
         let answer_checks = async {
             let (mut first, mut second) = (behind.accept().await, None);
-            // While the second node is no better, the subscription stays.
+            // While the second node is not up to date either, the subscription stays with the first node.
             for answer in ["ERR unavailable no leader is known", "OK read_end 2 1 strong 3"] {
                 first.expect(IS_CURRENT).await;
                 first.send("ERR unavailable the disk is full").await;

@@ -46,9 +46,11 @@ pub(crate) fn options() -> ClientOptions {
 
 pub(crate) struct FakeNode {
     pub(crate) spec: NodeSpec,
-    /// The answer to the first `NODES` of each connection. At first it is that of the first release.
+    /// The answer to the first `NODES` of each connection. By default, this is the answer of a node of the first
+    /// release.
     greeting: watch::Sender<String>,
-    /// Whether the node takes the names of connections. At first it is too old for that.
+    /// Whether the node accepts connection names (`CONNECTION`). By default, it acts like a node that is too old for
+    /// them.
     takes_names: Arc<AtomicBool>,
     /// The connections on which a second command has arrived.
     connections: Mutex<mpsc::Receiver<NodeConnection>>,
@@ -169,7 +171,7 @@ pub(crate) fn client(nodes: &[&NodeSpec], options: ClientOptions) -> Client {
 /// The node's side of a connection.
 pub(crate) struct NodeConnection {
     stream: BufReader<TcpStream>,
-    /// The name that the client has given the connection, or nothing.
+    /// The name that the client has given the connection, or an empty string.
     pub(crate) name: String,
 }
 

@@ -21,11 +21,11 @@ pub struct Fixed;
 /// A type with an encoding in the style `S`.
 pub trait Wire<S = Compact>: Sized {
     fn put(&self, out: &mut BytesMut);
-    /// `what` names the value in an error.
+    /// Decodes a value. `what` names the value in an error.
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError>;
 }
 
-/// The encoding of an enum in its parts, for a form that has other bytes between the tag and the fields.
+/// Encodes an enum's tag and fields separately, for formats that put other bytes between the two.
 pub trait Variants: Sized {
     fn tag(&self) -> u8;
     fn put_fields(&self, out: &mut BytesMut);
@@ -125,7 +125,7 @@ macro_rules! wire {
     };
 }
 
-/// Implements [`Wire`] by two expressions.
+/// Implements [`Wire`] from two expressions: one that encodes and one that decodes.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! wire_with {

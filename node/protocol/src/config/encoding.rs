@@ -32,7 +32,7 @@ fn ends_in_comment(line: &str) -> bool {
     })
 }
 
-/// Returns an addition to the error in `line`, if the line has a mistake that is hard to see.
+/// Returns a hint to append to the error for `line`, if the line has a mistake that is hard to see.
 pub(super) fn hint(line: &str) -> &'static str {
     let line = line.split(" #").next().unwrap_or_default();
     let is_ipv6 = |value: &str| {

@@ -17,7 +17,8 @@ impl From<serde_yaml::Error> for Fault {
         let path = path.replace(|c: char| c.is_ascii_digit(), "");
         let expected = EXPECTED.iter().find(|(place, _)| *place == path);
         let mut problem = text.split(", expected ").next().unwrap_or_default().to_owned();
-        // A wrong value among the users may be a password. So may a key such as `password:secret`, which lacks its space.
+        // Remove quoted text from errors about `users`, because a wrong value may be a password. So may a key such as
+        // `password:secret`, which lacks the space after its colon.
         if text.starts_with("users")
             && let Some(quote) = problem.find(['"', '`'])
         {

@@ -33,9 +33,9 @@ pub(super) fn config(bytes: &[u8]) -> Result<ConfigFile, Fault> {
         return fault(0, "the file is empty, expected a mapping with the list `nodes`");
     }
     parse(text).map_err(|Fault(line, reason)| {
-        // The parser may report a line after the end of the file.
+        // Clamp the line number, because the parser may report a line after the end of the file.
         let line = line.clamp(1, text.lines().count());
-        // The reason may quote control characters from the file.
+        // Remove logins from the reason and escape its control characters, because the reason may quote the file.
         let reason = without_logins(&reason);
         let escaped = reason.chars().map(|c| {
             if c.is_control() {
@@ -64,7 +64,7 @@ fn parse(text: &str) -> Result<ConfigFile, Fault> {
     let mut documents = Deserializer::from_str(text);
     let mut config =
         match ConfigFile::deserialize(documents.next().expect("even an empty file is a document")) {
-            // The parser reports the wrong line for a duplicate key.
+            // Search for the line of a duplicate key, because the parser reports the wrong line.
             Err(e) if e.to_string().contains("duplicate field") => {
                 let doubled = |e: serde_yaml::Error| e.to_string().contains("duplicate entry");
                 let line = first_line(text, |part| part.is_err_and(doubled));
@@ -115,7 +115,7 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
                 if place.ends_with("password_hash")
                     || (place == "users[].name" && value.as_str().is_some_and(|name| name.contains(':')))
                 {
-                    // The value may be the password itself, which must not reach a log.
+                    // Do not quote the value, because it may be the password itself, which must not reach a log.
                     return fault(&path, &format!("expected {expected}"));
                 }
                 let value = serde_yaml::to_string(value)?;
@@ -186,7 +186,7 @@ fn value_at<'a>(tree: &'a Value, path: &str) -> Option<&'a Value> {
     let mut steps = path.split(['.', '[', ']']).filter(|step| !step.is_empty());
     steps.try_fold(tree, |value, step| match step.parse::<usize>() {
         Ok(at) => value.get(at),
-        // `Value::get` does not find a key with a YAML tag, such as `!tag id`.
+        // Search the keys by hand, because `Value::get` does not find a key with a YAML tag, such as `!tag id`.
         Err(_) => value
             .as_mapping()?
             .iter()

@@ -30,7 +30,7 @@ pub struct UserEntry {
     pub name: String,
     /// `sha256:HASH` or `pbkdf2-sha256:ROUNDS:SALT:HASH`, with hexadecimal digits in lower case.
     pub password_hash: String,
-    /// A second password that is valid, too, while the programs change to it.
+    /// The hash of a second valid password, for use while programs switch to a new password.
     pub next_password_hash: Option<String>,
     /// Whether a NATS client may send the password alone, as its token.
     #[serde(default)]
@@ -51,7 +51,7 @@ pub struct UserEntry {
 pub struct TlsDir(pub PathBuf);
 
 impl TlsDir {
-    /// Returns the folder that the configuration file `config` calls `dir`.
+    /// Returns the folder `dir`, resolved relative to the configuration file `config`.
     pub fn beside(config: &Path, dir: &str) -> Self {
         Self(config.parent().unwrap_or(config).join(dir))
     }

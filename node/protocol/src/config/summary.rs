@@ -15,8 +15,8 @@ use crate::{
     upkeep::{ClusterLimits, DEFAULT_MAX_ENDED_JOBS, Policy},
 };
 
-/// This limit is stored only in `keys`, not in `limits`, so that older nodes can read the summary. Its default value is left
-/// out, so that older and newer nodes make the same summary of the same file.
+/// The key of a limit that is stored only in `keys`, not in `limits`, so that older nodes can read the summary. Its
+/// default value is left out, so that older and newer nodes make the same summary of the same file.
 const MAX_ENDED_JOBS: &str = "limits.max_ended_jobs";
 
 /// The keys of a configuration file that should be the same on all nodes.
@@ -94,7 +94,8 @@ impl FileSummary {
     fn add_user(&mut self, user: &UserEntry) {
         let key = |name: &str| format!("users.{}.{name}", user.name);
         self.set(&format!("users.{}", user.name), Some("listed"));
-        // A hash never leaves its node. Both hashes are valid, so their order does not matter.
+        // Put only a digest into the summary, because a password hash must not leave its node. Sort the two hashes
+        // first: both are valid, so their order does not matter.
         let hashes = set_of([&user.password_hash].into_iter().chain(&user.next_password_hash));
         self.set(
             &key("password_hash"),
@@ -108,7 +109,8 @@ impl FileSummary {
     }
 }
 
-/// Writes a list whose order and repetitions mean nothing. `None` if it is empty.
+/// Formats a list as a set, so that the order and repetitions of its items make no difference. Returns `None` for an
+/// empty list.
 fn set_of(items: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
     let items: BTreeSet<String> = items.into_iter().map(|item| item.as_ref().to_owned()).collect();
     (!items.is_empty()).then(|| format!("[{}]", Vec::from_iter(items).join(", ")))

@@ -1,8 +1,9 @@
 //! Finds the line of an error that says why a job has failed.
 //!
-//! Python prints the handled exceptions first and the raised one last. JavaScript and Java begin with the thrown error, and
-//! append its causes. A message can have several lines, and these can look like errors, too. So the kind that the worker has
-//! named decides. Without one, the frames of the stack show where the message begins.
+//! Python prints the handled exceptions first and the raised one last. JavaScript and Java begin with the thrown error,
+//! and append its causes. A message can have several lines, and these can look like errors, too. So if the worker has
+//! reported the error's kind, the line that begins with that kind is chosen. Otherwise, the stack frames show where the
+//! message begins.
 
 /// The sentences between the exceptions of a chain in Python.
 const CHAIN_MARKS: [&str; 2] = [
@@ -10,7 +11,7 @@ const CHAIN_MARKS: [&str; 2] = [
     "The above exception was the direct cause",
 ];
 const CAUSE_MARKS: [&str; 3] = ["caused by ", "Caused by: ", "[cause]: "];
-/// Python prints no deeper groups of exceptions.
+/// The deepest nesting of exception groups that Python prints.
 const MAX_GROUP_DEPTH: usize = 10;
 /// A longer line is truncated to this size.
 const MAX_LINE_BYTES: usize = 1_024;
@@ -109,7 +110,8 @@ fn guessed(lines: &[&str]) -> Option<usize> {
     let of_stack = || {
         let frame = lines.iter().rposition(|line| is_stack_frame(line))?;
         let last = lines[..frame].iter().rposition(|line| is_flush(line))?;
-        // An earlier stack, or the source line that Node.js quotes, ends before the message.
+        // The message starts after the end of an earlier stack, or after the `^` under the source line that Node.js
+        // quotes.
         let ends_other = |line: &&str| is_stack_frame(line) || line.trim_start().starts_with('^');
         let first = lines[..last].iter().rposition(ends_other).map_or(0, |at| at + 1);
         let has_type = |at: &usize| lines[*at].contains(':') && type_of(lines[*at]).is_some();
@@ -182,7 +184,7 @@ mod tests {
     | Late: order 8
     +------------------------------------"#;
 
-    /// The guess must agree with the worker.
+    /// Asserts that the cause is `expected`, both with the worker's `kind` and when the kind has to be guessed.
     #[track_caller]
     fn check(error: &str, kind: &str, expected: &str) {
         assert_eq!(error_cause(error, Some(kind)), expected);

@@ -1,6 +1,7 @@
-//! How the jobs of each name have fared over a day (`docs/monitoring.md`). Dates are milliseconds since the Unix epoch.
+//! Counts and durations for each job name over the last day (`docs/monitoring.md`). Dates are milliseconds since the
+//! Unix epoch.
 //!
-//! `apply` uses the constants of this file, so they belong to log format 5.
+//! The state machine (`apply`) uses the constants of this file, so they are part of log format 5.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,7 @@ pub const MAX_NAMES_OF_QUEUE: usize = 64;
 pub const MAX_NAMES: usize = 256;
 /// Once the cluster has this many rows, further queues get no figures.
 pub const MAX_FIGURE_ROWS: usize = 320;
-/// A queue keeps this many changes of version, and forgets older ones.
+/// A queue remembers this many changes of its workers' version, and forgets older ones.
 pub const MAX_VERSION_MARKS: usize = 24;
 
 /// The figures of the queues that have run jobs within a day.
@@ -56,7 +57,7 @@ pub struct NameFigures {
     pub series: [Vec<Bucket>; 3],
 }
 
-/// What has happened in the period that begins at `at_ms`.
+/// The job statistics for the period that begins at `at_ms`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -86,7 +87,7 @@ pub struct Durations {
 #[non_exhaustive]
 pub struct VersionMark {
     pub at_ms: i64,
-    /// Cut to 64 bytes.
+    /// The workers' new version, truncated to 64 bytes.
     pub version: String,
     /// `null` for the first version that the queue has seen.
     pub previous: Option<String>,

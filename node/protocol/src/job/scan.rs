@@ -1,5 +1,5 @@
-//! What a search with [`JobFilter::visits`](super::JobFilter::visits) tells beyond its jobs. With it, a client can merge the searches of
-//! several queues by time.
+//! The extra information that a search with [`JobFilter::visits`](super::JobFilter::visits) returns besides its jobs.
+//! With this information, a client can merge the searches of several queues by time.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ pub struct JobScan {
     pub reached_ms: Option<i64>,
     /// Only in the first step: the time and the record of the newest job whose id equals the search text.
     pub exact: Option<Box<(i64, JobRecord)>>,
-    /// One for each job of the page.
+    /// The position in the search of each job on the page.
     pub places: Vec<ScanPlace>,
 }
 
@@ -32,7 +32,7 @@ pub struct ScanPlace {
     pub matched: Option<JobMatch>,
 }
 
-/// The first place in a job that has the text of a search.
+/// The first match of a search text within a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobMatch {

@@ -1,6 +1,6 @@
 //! The documents about the steps, the progress and the children of a job (`docs/steps.md`).
 //!
-//! `apply` enforces the limits in this file, so they belong to log format 5.
+//! The state machine (`apply`) enforces the limits in this file, so they are part of log format 5.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,20 +13,21 @@ pub const MAX_EARLY_SIGNALS: usize = 100;
 pub const MAX_SIGNAL_BYTES: usize = 256 << 10;
 /// Maximum size of all values and signals of one job. A worker may read them all.
 pub const MAX_STEP_BYTES: u64 = 64 << 20;
-/// Ten years.
+/// Maximum timeout of a wait: ten years.
 pub const MAX_WAIT_MS: u64 = 3_650 * 86_400_000;
 /// Maximum number of children of one join.
 pub const MAX_CHILDREN: u64 = 1_000_000;
 /// A job has at most this many levels of children below it.
 pub const MAX_LEVELS: u8 = 8;
-/// This limit and the next two apply to the whole cluster. The limits of steps and children count only open and dead jobs.
+/// Maximum number of sleeping jobs. This limit and the next two apply to the whole cluster. The limits of steps and
+/// children count only unfinished and dead jobs.
 pub const MAX_SLEEPERS: u64 = 2_000_000;
 pub const MAX_OPEN_STEPS: u64 = 20_000_000;
 pub const MAX_OPEN_CHILDREN: u64 = 5_000_000;
 /// A progress report gets its own commit only if at least this much time has passed since the previous report.
 pub const PROGRESS_PERIOD_MS: u64 = 1_000;
 
-/// A step is known by its kind and its name together.
+/// The kind of a step. A step is identified by its kind together with its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -45,7 +46,7 @@ pub enum StepKind {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum StepState {
-    /// The outcome is stored for good. A wait has its signal.
+    /// The step's outcome is stored permanently. For a wait, this means that its signal has arrived.
     #[default]
     Done,
     /// A wait has ended without a signal.
@@ -65,7 +66,8 @@ pub struct JobStep {
     pub kind: StepKind,
     pub state: StepState,
     pub started_ms: i64,
-    /// A join ends with its last child, and a wait with its signal or timeout, even if the job then waits for a worker.
+    /// When the step ended. A join ends with its last child, and a wait with its signal or timeout, even if the job
+    /// then still waits for a worker.
     pub ended_ms: Option<i64>,
     /// The step's value or the signal's data, if it is text. A job's record lists its steps without their values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,7 +91,7 @@ pub struct StepPage {
     pub next: Option<u64>,
 }
 
-/// The children of one join. `open` counts those that have not ended.
+/// The counts of the child jobs of one join. `open` counts those that have not ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -109,7 +111,7 @@ crate::wire! { crate::codec::Compact: struct ChildCounts { total, open, done, de
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ChildJob {
-    /// Its place in the list that the parent gave, from 0.
+    /// The child's position in the list that the parent gave, from 0.
     pub position: u64,
     pub state: JobStatus,
     pub queue: Option<String>,
@@ -141,13 +143,13 @@ pub struct ChildPage {
     pub children: Vec<ChildJob>,
     /// If more children may follow, the value of `from` for the next request. A page can be empty and have a `next`.
     pub next: Option<u64>,
-    /// Whether an earlier retry of the parent covers this join. A failure that names the join then runs these children again, and
-    /// does not make the parent dead.
+    /// Whether the parent was retried earlier, and that retry applies to this join. If so, a failure that names the
+    /// join runs these children again, and does not make the parent dead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retry_due: bool,
 }
 
-/// The job that has a child, and the child's place in its join.
+/// The parent of a child job, and the child's position in the parent's join.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -181,7 +183,7 @@ impl Eq for JobProgress {}
 pub enum Stepped {
     /// The request has taken effect, and the handler goes on.
     Stored,
-    /// The step had its outcome already, so nothing was stored. The handler goes on with that outcome.
+    /// The step already had an outcome, so nothing was stored. The handler continues with the stored outcome.
     Known,
     /// The job sleeps, and its receipt has expired. The worker must leave the handler without another answer.
     Sleeping,
@@ -213,7 +215,7 @@ pub struct ChildQuery {
     pub limit: Option<u64>,
 }
 
-/// What a job waits for.
+/// A signal for a job that waits for it, now or later.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobSignal {
     pub name: String,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A list describes at most this many memberships and pulls, and counts the others.
+/// A worker list describes at most this many group memberships and pulls, and only counts the others.
 pub const MAX_LISTED_WORKERS: usize = 1_000;
 /// Maximum number of running jobs in a list, across all its memberships and pulls.
 pub const MAX_LISTED_RUNNING: usize = 2_000;
@@ -31,7 +31,7 @@ pub struct ListedWorker {
     /// `null` unless the worker has reported it. The same holds for `version`.
     pub host: Option<String>,
     pub version: Option<String>,
-    /// When its oldest membership or pull began.
+    /// When the worker's oldest group membership or pull began.
     pub since_ms: i64,
     /// Sorted by name.
     pub queues: Vec<WorkerQueue>,
@@ -46,7 +46,8 @@ pub struct ListedWorker {
 #[non_exhaustive]
 pub struct WorkerQueue {
     pub queue: String,
-    /// How many jobs it takes at once. It is 0 while the worker takes no more, and `null` if it pulls.
+    /// How many jobs the worker takes at once. It is 0 while the worker takes no more jobs, and `null` if the worker
+    /// uses pulls.
     pub capacity: Option<u64>,
     pub running: u64,
     /// Whether a job has timed out since the worker's last answer.
@@ -60,11 +61,11 @@ pub struct WorkerQueue {
 pub struct RunningJob {
     pub queue: String,
     pub offset: u64,
-    /// `null` for a job that is older than its queue or than log format 5.
+    /// The job's id. `null` if the job was published before its topic became a queue, or before log format 5.
     pub id: Option<String>,
     pub serial: Option<u64>,
     pub name: Option<String>,
-    /// From 1.
+    /// The number of the attempt, from 1.
     pub attempt: u64,
     /// `null` if the attempt began before log format 5.
     pub started_ms: Option<i64>,

@@ -1,7 +1,7 @@
-//! What the log says about steps, signals and children.
+//! The log records for steps, signals and child jobs.
 //!
-//! Each is a record of the hidden topic, whose body is the step's value or the signal's data. The messages of a step and the
-//! children of a join follow it as an atomic batch.
+//! Each is a record of the hidden notes topic, whose body is the step's value or the signal's data. The messages of a
+//! step and the children of a join follow that record as an atomic batch.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
 
 const MILLION: f64 = 1e6;
 
-/// A request of a handler. It extends its delivery, or else puts the job to sleep.
+/// A step request from a running handler. The request either extends the job's deadline or puts the job to sleep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepOp {
     pub queue: Arc<str>,
@@ -25,7 +25,8 @@ pub struct StepOp {
     pub name: String,
     pub action: StepAction,
     pub progress: Option<Reported>,
-    /// The fingerprints of the first children of a piece. They stand in for children that the join has already.
+    /// The fingerprints of the first children of a [`Piece`]. They are sent in place of the children that the join has
+    /// already stored.
     pub known: Vec<u32>,
     /// Whether a job that holds a unique name or a key stays with its worker instead of going to sleep. It needs log format 6.
     pub stays: bool,
@@ -37,7 +38,8 @@ pub enum StepAction {
     Value {
         ran_ms: u64,
     },
-    /// Takes the signal of this name, or sleeps until it comes. Only the timeout of the first run counts.
+    /// Takes the signal of this name, or puts the job to sleep until that signal arrives. If the job runs several
+    /// times, only the timeout of the first run counts.
     Wait {
         timeout_ms: Option<u64>,
     },
@@ -92,7 +94,7 @@ impl From<Reported> for JobProgress {
 pub struct SignalOp {
     pub queue: Arc<str>,
     pub serial: u64,
-    /// The job's id. The serial alone is not enough, because a recreated queue can give it to another job.
+    /// The job's id. The serial alone is not enough, because a recreated queue can give the same serial to another job.
     pub id: String,
     pub name: String,
 }

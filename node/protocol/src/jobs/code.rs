@@ -33,7 +33,8 @@ impl Declarer {
         ["reader", "use", "declare"][self as usize]
     }
 
-    /// Returns the part of `changes` to apply to an existing queue, for which programs have declared `code` so far.
+    /// Returns the part of `changes` to apply to an existing queue. `code` has the settings that programs have declared
+    /// for the queue so far.
     pub fn applies(self, changes: &QueueChanges, code: &QueueChanges) -> QueueChanges {
         match self {
             Self::Reader => QueueChanges::default(),
@@ -51,7 +52,7 @@ impl Declarer {
 }
 
 impl QueueChanges {
-    /// Returns the settings of both. Where both name a setting, it has the value of `later`.
+    /// Merges `self` and `later`. If both have a value for a setting, `later` wins.
     #[must_use]
     pub fn and(&self, later: &Self) -> Self {
         let mut values = self.group.values();
@@ -74,7 +75,8 @@ pub struct Difference {
 }
 
 impl Queue {
-    /// Compares the settings with those of the code. It leaves out the pattern of keys, which not every user may see.
+    /// Compares the queue's settings with `code`, the settings that programs have declared. Leaves out the key pattern,
+    /// which not every user may see.
     pub fn differences_from(&self, code: &QueueChanges) -> Vec<Difference> {
         let (declared, mut all) = (code.group.values().0, Vec::new());
         let mut compare = |setting: &str, [code, now]: [String; 2]| {

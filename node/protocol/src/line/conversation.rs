@@ -35,7 +35,7 @@ pub fn check_person(name: &str) -> Result<(), LineError> {
     (fits && !has_control).then_some(()).ok_or(BAD_NAME)
 }
 
-/// Returns the topic in which two people meet, whichever of them is named first.
+/// Returns the topic of the conversation between two people. The order of the two names does not matter.
 pub fn topic_of(one: &str, other: &str) -> Result<String, LineError> {
     let mut topic = CONVERSATION_PREFIX.to_owned();
     for (name, end) in [(one.min(other), ":"), (one.max(other), "")] {
@@ -69,7 +69,7 @@ pub fn people_of(topic: &str) -> Option<[Cow<'_, str>; 2]> {
     })
 }
 
-/// Returns the place of `person` among the [`people_of`] a topic, which is 0 or 1.
+/// Returns the position of `person` among the [`people_of`] a topic, which is 0 or 1.
 pub fn side_of(topic: &str, person: &str) -> Option<usize> {
     people_of(topic)?.iter().position(|name| name == person)
 }
@@ -80,8 +80,8 @@ pub fn sorted_topic(topic: &str) -> Option<String> {
     topic_of(&first, &second).ok().filter(|sorted| sorted != topic)
 }
 
-/// Splits a record's text into the sender and the message. `header` is the record's [`HEADER_SENDER`], and wins. Without it,
-/// a prefix `<name>: ` counts only if the topic names that person.
+/// Splits a record's text into the sender and the message. `header` is the record's [`HEADER_SENDER`], and takes
+/// precedence. Without that header, a prefix `<name>: ` counts only if the topic names that person.
 pub fn split_sender<'a>(text: &'a str, topic: &str, header: Option<&'a str>) -> (Option<&'a str>, &'a str) {
     let behind = |name: &str| text.strip_prefix(name)?.strip_prefix(": ");
     if let Some(sender) = header {
@@ -109,7 +109,7 @@ pub fn marked_side(key: &str) -> Option<(&str, usize)> {
     Some((topic, usize::from(side != "0")))
 }
 
-/// A request to note that `person` has read `topic` up to `offset`.
+/// A request to record that `person` has read `topic` up to `offset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub topic: String,
@@ -147,7 +147,7 @@ pub struct Conversation {
     pub topic: String,
     /// The other person.
     pub with: String,
-    /// The topic in which the two people meet. Only present if `topic` spells their names in another way.
+    /// The canonical topic of the two people's conversation. Only present if `topic` spells their names in another way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sorted_topic: Option<String>,
     pub high_watermark: u64,

@@ -3,7 +3,8 @@
 use super::{MAX_BATCH_BYTES, MAX_LINE_BYTES};
 use crate::record::{LARGEST_BODY_BYTES, MAX_BODY_BYTES};
 
-/// Each method returns either a limit in bytes, or the error line for exceeding a limit, without its line end.
+/// The size limits for a client's input. Each method returns either a limit in bytes, or the error line for exceeding a
+/// limit, without its line end.
 #[derive(Clone, Copy, Debug)]
 pub struct InputLimits {
     /// How far the limit of a message is above its default.
@@ -13,7 +14,7 @@ pub struct InputLimits {
 impl InputLimits {
     /// The highest limits that any cluster can have.
     pub const LARGEST: Self = Self::of(LARGEST_BODY_BYTES);
-    /// The start of [`Self::large_batch`].
+    /// The prefix of the error line that [`Self::large_batch`] returns.
     pub const LARGE_BATCH: &str = "ERR usage: a batch has at most";
 
     pub const fn of(max_message_bytes: usize) -> Self {

@@ -55,7 +55,7 @@ pub struct GroupLine {
     /// The number of records that were moved to the dead-letter topic, or that a NATS consumer gave up.
     pub dead_letters: u64,
     pub ack_timeout_ms: u64,
-    /// 0 if a NATS consumer has no limit.
+    /// Maximum number of delivery attempts for a record. 0 if a NATS consumer has no limit.
     pub max_deliveries: u32,
     /// The number of connected members. Only the leader knows this number, so other nodes report `null`. It is always
     /// `null` for a NATS consumer.

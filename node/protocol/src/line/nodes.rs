@@ -14,7 +14,7 @@ pub struct NodesLine {
     pub nodes: Vec<NodeSpec>,
 }
 
-/// What stands between the reason of a removed node and the members.
+/// The separator between a removed node's reason for refusing `NODES` and the list of members that follows.
 const REFERRAL: &str = "; last known members: ";
 
 impl NodesLine {
@@ -32,7 +32,7 @@ impl NodesLine {
         address::parse_list(refusal.split_once(REFERRAL)?.1).ok()
     }
 
-    /// Returns the same facts from the fields of a node's status. `None` if the node is in no cluster.
+    /// Builds the line from the fields of a node's status. Returns `None` if the node is in no cluster.
     pub fn of_status(cluster_id: Option<ClusterId>, members: &[MemberStatus]) -> Option<Self> {
         let spec = |member: &MemberStatus| NodeSpec {
             id: member.id.clone(),

@@ -36,13 +36,15 @@ pub struct RecordDetails {
     /// The time to live that the publisher set, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// Names this delivery to a consumer group. Missing before log format 3.
+    /// The token that identifies this delivery to a consumer group, with which the worker answers. Missing before log
+    /// format 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<String>,
     /// The group's acknowledgement timeout. It comes with the receipt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ack_timeout_ms: Option<u64>,
-    /// How long a nack without a delay puts this job off. Missing if the group has no backoff.
+    /// How long the job waits for its next attempt after a nack that names no delay. Missing if the group has no
+    /// backoff.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backoff_ms: Option<u64>,
     /// Whether this is the job's last attempt, so that a failure makes it dead.
@@ -64,7 +66,8 @@ impl RecordDetails {
 
     /// Parses a `RECORD` line without its line end.
     pub fn parse(line: &str) -> Result<Self, RecordLineError> {
-        // Two passes are quicker than `flatten`, which buffers all fields. Most records need only one.
+        // Parse the extra fields in a second pass, and only if the line has any. This is quicker than serde's
+        // `flatten`, which buffers all fields, and most records need only one pass.
         let has_rest = [r#""key""#, r#""ttl_ms""#, r#""receipt""#]
             .iter()
             .any(|name| line.contains(name));

@@ -157,7 +157,8 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
-        // A dead letter has the header block of its original message.
+        // Send the NATS header block only if it has more headers than the record. Ignore the `dead-` headers in this
+        // count, because a dead letter has the header block of its original message.
         if let Some(block) = block.filter(|block| {
             let lines = block.split(|byte| *byte == b'\n');
             let in_block = lines.filter(|line| line.contains(&b':') && !line.starts_with(b"dead-"));
@@ -203,7 +204,8 @@ impl RecordView<'_> {
         }
         let text = text(self.body);
         let is_lossy = matches!(text, Cow::Owned(_));
-        // A control character takes six bytes in JSON.
+        // Count the control characters, because each takes six bytes in JSON. A large body with many of them is sent
+        // only as base64.
         let controls = || {
             self.body
                 .iter()
@@ -225,7 +227,8 @@ fn put(out: &mut Vec<u8>, before: &str, value: &(impl Serialize + ?Sized)) {
     serde_json::to_writer(out, value).expect("writing into memory cannot fail");
 }
 
-/// Borrows valid text, and replaces what is invalid. The lossy conversion reads byte by byte, so valid text skips it.
+/// Converts bytes to text: borrows valid UTF-8, and replaces invalid sequences. Valid text bypasses the lossy
+/// conversion, which is slow because it reads byte by byte.
 fn text(bytes: &[u8]) -> Cow<'_, str> {
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }

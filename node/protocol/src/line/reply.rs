@@ -165,7 +165,7 @@ pub enum Reply<'a> {
     TopicCreated {
         topic: &'a str,
     },
-    /// The settings are in effect. Lower bounds deleted `removed` records.
+    /// The new settings are in effect. If they lowered the topic's limits, `removed` records were deleted.
     TopicSet {
         topic: &'a str,
         removed: u64,
@@ -182,7 +182,8 @@ pub enum Reply<'a> {
     Cancelled {
         id: &'a str,
     },
-    /// The key's value has this offset, or 0 for none, and not the expected one. Nothing was published.
+    /// The key's value does not have the expected offset. The reply has the actual offset, or 0 if the key has no
+    /// value. Nothing was published.
     KeyMismatch {
         offset: u64,
     },

@@ -32,7 +32,7 @@ pub struct TopicDetails {
     /// A topic without settings follows the cluster's `retention`.
     #[serde(default, rename = "settings", skip_serializing_if = "Option::is_none")]
     pub policy: Option<TopicPolicy>,
-    /// A view of `policy`.
+    /// The same settings as `policy`, in the form of [`TopicSettings`].
     #[serde(skip)]
     pub settings: Option<TopicSettings>,
     /// `done` if the topic deletes its done jobs. `work_queue` or `interest` if it is a NATS stream that deletes acknowledged
@@ -65,7 +65,7 @@ impl TopicDetails {
         if line.contains(r#""records":"#) {
             return parse(TOPIC, line);
         }
-        // The line comes from an older node.
+        // The line comes from an older node, so parse only the basic fields.
         TopicLine::parse(line).map(|line| line.map(Self::from))
     }
 }

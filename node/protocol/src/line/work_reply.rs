@@ -20,19 +20,19 @@ pub enum WorkReply {
     GroupSet(GroupConfig),
     /// The number of `RECORD` lines before this one.
     Pulled(u64),
-    /// Whether the connection has such a member.
+    /// The reply to a drain: whether the connection has a member of that group.
     Draining(bool),
-    /// Whether the connection had such a member.
+    /// The reply to `STOP`: whether the connection had a member of that group.
     Stopped(bool),
     /// The time until the new deadline, in milliseconds.
     Extended(u64),
-    /// The offset of the record.
+    /// The offset of the rejected record.
     Rejected(u64),
     Redriven(Settled),
     Dropped(Settled),
     DelayedRecords(Vec<DelayedRecord>),
     Receipt(LastAnswer),
-    /// The offset of the record.
+    /// The offset of the deferred record.
     Deferred(u64),
     Queue(Box<Queue>),
     Queues(Vec<Queue>),
@@ -43,12 +43,12 @@ pub enum WorkReply {
     /// The number of jobs that this request has cancelled.
     JobsCancelled(u64),
     Jobs(JobList),
-    /// The number of harms that are dismissed now.
+    /// The number of the group's warnings that are dismissed now.
     Dismissed(u64),
     Lanes(LaneList),
     Lane(LaneConfig),
     Found(Whereabouts),
-    /// Whether the connection has such a member.
+    /// The reply to `HOLD` or `TAKEN`: whether the connection has a member of that group.
     Holding(bool),
     /// Whether the connection has accepted the name. A connection that already has a name keeps it.
     Named(bool),
@@ -85,15 +85,16 @@ pub enum WorkRefusal {
     TooManyMarks,
     /// A member of the cluster does not accept the log format that the request needs.
     NeedsUpgrade,
-    /// The job was cancelled. Any answer but an extension has freed its key.
+    /// The job was cancelled. Unless the refused command was an extension, it has still freed the job's key.
     Cancelled,
     /// The group has too many cancelled jobs that it has not reached yet.
     TooManyCancelled,
-    /// The queue has no room to retry or cancel further jobs until its workers have caught up.
+    /// The queue has too many pending jobs. Further jobs can be retried or cancelled only after its workers have caught
+    /// up.
     TooManyPending,
-    /// A step, a wait or a join breaks a rule or a limit. The receipt stays current.
+    /// A step, a wait or a join breaks a rule or a limit. The receipt stays valid.
     StepRefused,
-    /// A join has listed other children than in an earlier run, so the job is dead now.
+    /// A join has listed different child jobs than in an earlier run, so the job is dead now.
     OtherChildren,
     /// The job cannot take this signal.
     SignalRefused,

@@ -1,5 +1,5 @@
 //! Makes an [`Overview`] in one pass over the topics. The memory does not grow with the number of topics: the scan
-//! keeps only the best rows so far, and the names of a family follow each other.
+//! keeps only the best rows so far, and the topics of a family (same name prefix) arrive consecutively.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -9,9 +9,9 @@ use crate::{
     topic_op::Discard,
 };
 
-/// Maximum number of topics on a page. Families share this number.
+/// Maximum number of topics on a page, across all families.
 const PAGE_ROWS: usize = 50;
-/// Maximum number of named families. The topics of further families count as having none.
+/// Maximum number of named families. The topics of further families are listed without a family.
 const MAX_FAMILIES: usize = 11;
 /// Maximum length of [`Overview::trouble`].
 const TROUBLE_ROWS: usize = 3;
@@ -233,7 +233,7 @@ impl TopicFacts<'_> {
         })
     }
 
-    /// Returns 0 for a topic that needs no attention.
+    /// Returns how urgently the topic needs attention. 0 means that it needs none.
     fn severity(self, groups: &[GroupSummary]) -> u64 {
         let worst = groups.iter().map(|group| group.progress().rank().0).max();
         (if self.is_full() {
@@ -245,13 +245,14 @@ impl TopicFacts<'_> {
 
     fn rank(self, order: TopicOrder, groups: &[GroupSummary]) -> u64 {
         match order {
-            // The exact rate would make the rows change places all the time.
+            // Rank by a coarse measure of the rate, because the exact rate would make the rows change places all the
+            // time.
             TopicOrder::Attention => {
                 4 * self.severity(groups)
                     + 2 * u64::from(!groups.is_empty())
                     + u64::from(self.records_per_s > 0.0)
             }
-            // The bits of positive floats have the same order as their values.
+            // Use the bits as the rank, because the bits of positive floats have the same order as their values.
             TopicOrder::Rate => self.records_per_s.to_bits(),
             TopicOrder::Lag => groups.iter().map(|group| group.lag + 1).max().unwrap_or(0),
             TopicOrder::Size => self.bytes,

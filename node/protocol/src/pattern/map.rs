@@ -18,7 +18,7 @@ type Shape = u32;
 pub struct PatternMap<T> {
     /// Sorted by shape. The patterns of each shape are keyed by [`Parts::hash`].
     shapes: Vec<(Shape, ByHash<T>)>,
-    /// The number of patterns that have the shape and the hash of an earlier one.
+    /// The number of patterns that collide with an earlier pattern, by having the same shape and hash.
     alike: usize,
 }
 

@@ -53,7 +53,7 @@ pub enum Delay {
     UntilUs(i64),
 }
 
-/// The place at which a record was first written to the log. Cleaning does not change it.
+/// The position at which a record was first written to the log. It stays the same when log cleaning copies the record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
     pub log_index: u64,
@@ -87,7 +87,8 @@ pub struct Extras {
     pub work_op: Option<Box<WorkOp>>,
     /// If set, the record is either the message of a schedule's run, or a change to a schedule.
     pub schedule_op: Option<Box<ScheduleOp>>,
-    /// In a dead letter, what else is needed to restore its original. Only the broker reads it. It needs log format 4.
+    /// In a dead letter, the additional data that is needed to restore the original record. Only the broker reads this
+    /// field. It needs log format 4.
     pub original: Option<Bytes>,
     /// If set, the record is no message and has no topic, but revokes connections. It needs log format 5.
     pub revocation: Option<Box<Revocation>>,
@@ -130,7 +131,7 @@ impl Extras {
         self.key.is_some() || self.ttl_ms.is_some()
     }
 
-    /// Returns the terms of a message that was enqueued as a job.
+    /// Returns the job options of a message that was enqueued as a job.
     pub fn terms(&self) -> Option<&Terms> {
         match self.job_op.as_deref()? {
             JobOp::Enqueue(terms) => Some(terms),
@@ -146,7 +147,7 @@ impl Extras {
         }
     }
 
-    /// Returns the queue and the delivery whose result or error the record is.
+    /// If the record is a job's result or error, returns the job's queue and the receipt of its delivery.
     pub fn note(&self) -> Option<(&Arc<str>, Receipt)> {
         match self.job_op.as_deref()? {
             JobOp::Note { queue, receipt } => Some((queue, *receipt)),
@@ -154,7 +155,8 @@ impl Extras {
         }
     }
 
-    /// Returns whether the record may be stored without an offset: for its delay, or until its unique name is free.
+    /// Returns whether the record may be stored without getting an offset yet, because it waits for its delay or for
+    /// its unique name to be free.
     pub fn may_wait(&self) -> bool {
         self.delay.is_some()
             || (self.releases.is_none() && self.terms().is_some_and(|terms| terms.unique.is_some()))
@@ -223,7 +225,8 @@ impl Extras {
             .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
     }
 
-    /// Encodes the fields in their oldest log format, so the bytes are the same before and after a switch.
+    /// Encodes the fields in the oldest log format that can store them, so the bytes are the same before and after the
+    /// cluster switches formats.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         self.put(&mut out, 0);

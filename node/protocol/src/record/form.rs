@@ -165,7 +165,7 @@ pub(super) fn read_record(reader: Reader, names: &[Arc<str>]) -> Result<Record, 
     Ok(record)
 }
 
-/// `previous` is the sender of the record before this one.
+/// Reads a record with its sender. `previous` is the sender of the record before this one.
 pub(super) fn read_with_sender(
     reader: Reader,
     names: &[Arc<str>],

@@ -31,12 +31,13 @@ pub struct Undecoded {
     pub node: usize,
     /// See [`Record::lamport`].
     pub lamport: u64,
-    /// The record's place in the batch.
+    /// The record's byte range in the batch.
     pub bytes: Range<usize>,
 }
 
 impl Undecoded {
-    /// Decodes a record without its batch, which has the names of the topic and the node.
+    /// Decodes a record without its batch. The caller passes the names of the topic and the node, which only the batch
+    /// stores.
     pub fn decode(bytes: Bytes, topic: Arc<str>, node: Arc<str>) -> Result<Record, DecodeError> {
         let reader = Reader::new(Reader::new(bytes).bytes("record")?);
         let mut record = read_named(reader, None, |reader| {
@@ -69,7 +70,7 @@ impl Head {
             .map(|_| skimmed)
     }
 
-    /// Turns a visitor of one topic into one for [`Skimmed::visit`].
+    /// Adapts a visitor that cares about one topic, so that it can be passed to [`Skimmed::visit`].
     fn only_own(&self, mut visit: impl FnMut(u64, Option<Range<usize>>)) -> impl FnMut(Undecoded) {
         move |record| {
             visit(

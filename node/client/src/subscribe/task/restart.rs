@@ -18,7 +18,8 @@ pub(crate) struct PendingRestart {
 }
 
 impl SubscriptionTask {
-    /// Checks on a new connection that the position still has its meaning.
+    /// Checks on a new connection that the position is still valid: the cluster and the topic must not have been
+    /// replaced.
     pub(super) fn check_origin(
         &mut self,
         wire: &Wire,
@@ -39,7 +40,7 @@ impl SubscriptionTask {
         Ok(())
     }
 
-    /// Gives up the position. The next `SUBSCRIBE` starts at `start`, or with the whole table.
+    /// Discards the position. The next `SUBSCRIBE` starts at `start`, or with the whole table.
     pub(super) fn restart(&mut self, restart: Restart, start: SubscribeStart) {
         let start = if self.is_table { SubscribeStart::New } else { start };
         let earlier = matches!(start, SubscribeStart::Since(_)).then_some(self.position);

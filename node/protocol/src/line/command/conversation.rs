@@ -1,4 +1,5 @@
-//! `CONVERSATIONS`, `MARK` and `READ --before`, with which a messenger lists, marks and pages back.
+//! `CONVERSATIONS`, `MARK` and `READ --before`, with which a chat application lists conversations, marks them as read,
+//! and pages back through their messages.
 
 use super::{
     Command, CommandError, ReadCommand, ReadSelect, ReadStart,
@@ -190,7 +191,7 @@ impl ConversationCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConversationReply {
     Page(ConversationPage),
-    /// A later page of a watch.
+    /// An updated page, sent to a client that watches its conversations.
     Changed(ConversationPage),
     /// The offset at which each marker stands now.
     Marked(Vec<u64>),

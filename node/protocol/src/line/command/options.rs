@@ -14,7 +14,8 @@ use crate::{
 
 const NEEDS_KEY: LineError = LineError::Usage("--end-key and --expect-key need --key");
 const BAD_TTL: LineError = LineError::Usage("--ttl is at least 1 millisecond");
-/// The start of the year 10,000. A later time is a mistake, and would occupy the limit of delayed records for ever.
+/// The latest allowed delivery time: the start of the year 10,000. A later time is surely a mistake, and its record
+/// would count towards the limit of delayed records for ever.
 const LATEST_US: i64 = 253_402_300_800_000_000;
 const BAD_AT: LineError =
     LineError::Usage("--at is a time before the year 10000 in Unix seconds, not milliseconds");

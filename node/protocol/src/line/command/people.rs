@@ -53,7 +53,8 @@ pub struct Removal {
     pub at_ms: i64,
 }
 
-/// How far a reader has got in the news. It is valid on every node of a cluster.
+/// A reader's position in the feed of conversation changes and user removals. The position is valid on every node of a
+/// cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewsPosition {
     pub log_index: u64,
@@ -65,7 +66,7 @@ pub struct NewsPosition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewsPage {
     pub news: Vec<News>,
-    /// Whether news is missing before this page. Removals are never missing.
+    /// Whether changes of conversations were missed before this page. Removals of users are never missed.
     pub lost: bool,
     pub removals: Vec<Removal>,
     pub next: NewsPosition,

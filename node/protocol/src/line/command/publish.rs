@@ -44,7 +44,8 @@ impl<'a> PublishCommand<'a> {
         })
     }
 
-    /// `take` parses an option that is not a field of this type, like [`PublishOptions::take`].
+    /// Parses the options of a `PUBLISH` line. The callback `take` parses any option that is not a field of this type,
+    /// like [`PublishOptions::take`].
     pub(super) fn parse_options(
         topic: &'a str,
         body_bytes: u64,
@@ -120,7 +121,7 @@ pub(super) fn with_body<'a, T>(
     };
     let (topic, rest) = take_word(rest, usage).map_err(unknown_size)?;
     let (bytes, rest) = take_word(rest, usage).map_err(unknown_size)?;
-    // `number` returns `u64::MAX` for numbers that are too large.
+    // Refuse `u64::MAX` as a size, because `number` returns that value for numbers that are too large.
     let body_bytes = number(bytes)
         .ok()
         .filter(|count| *count < u64::MAX)

@@ -30,7 +30,7 @@ pub enum ScheduleCommand {
         after: Option<String>,
         limit: u64,
     },
-    /// A command with `--queue` and the name of this queue.
+    /// A command about the schedules of one queue (`--queue`), with the name of that queue.
     OfQueue(String, QueueScheduleCommand),
 }
 
@@ -125,7 +125,7 @@ pub enum ScheduleReply {
     NoSchedule(String),
     /// The cron expression or the zone is wrong. The text says why.
     BadSchedule(String),
-    /// The cluster has no room for the schedule. The text names the limits.
+    /// The schedule would exceed the cluster's limits for schedules. The text names the limits.
     TooMany(String),
     /// The requested run was enqueued as this job.
     Run(Enqueued),

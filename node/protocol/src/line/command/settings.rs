@@ -11,9 +11,9 @@ use crate::{
     topic_op::Setting,
 };
 
-/// The value that removes a text.
+/// The option value that clears a text setting.
 const NONE: &str = "none";
-/// The text that consists of the word "none".
+/// The encoding of the literal text "none", which would otherwise clear the setting.
 const ENCODED_NONE: &str = "%6Eone";
 
 pub(super) static GROUP_USAGE: LazyLock<String> = LazyLock::new(|| {
@@ -88,7 +88,7 @@ pub(super) fn push_values(out: &mut Vec<u8>, values: &Values) {
 }
 
 impl Field {
-    /// Returns the setting's own refusal, if it has one.
+    /// Returns the specific error for an invalid value of this setting, if the setting defines one.
     pub fn refusal(&self) -> Option<LineError> {
         (!self.error.is_empty()).then_some(LineError::Usage(self.error))
     }
@@ -110,7 +110,7 @@ impl GroupChanges {
     }
 }
 
-/// Gives an enum the words that it has in JSON.
+/// Lets an enum be written and parsed with the same words that it has in JSON.
 macro_rules! words {
     ($type:ty, $refusal:literal) => {
         impl fmt::Display for $type {

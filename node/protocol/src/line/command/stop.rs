@@ -11,7 +11,8 @@ use crate::{
 
 const USAGE: LineError = LineError::Usage("STOP <topic> <group> [--after <receipt>] [--detach]");
 
-/// Drains the connection's member, and gives back its later records without costing them an attempt.
+/// Stops deliveries to the connection's group member, and gives back the records that were delivered after `after`.
+/// Those deliveries do not count as attempts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopCommand<'a> {
     pub topic: &'a str,

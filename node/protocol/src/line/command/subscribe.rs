@@ -90,7 +90,8 @@ pub struct SubscribeCommand<'a> {
     /// Whether the subscription begins with the newest record of each key. Then `start` is `New` for the whole table,
     /// or `From` to resume.
     pub table: bool,
-    /// Whether a pattern starts `After` a time even if retention has deleted some of the later records.
+    /// If true, a pattern subscription may start `After` a time even though retention has deleted some of the later
+    /// records.
     pub kept: bool,
 }
 
@@ -114,7 +115,7 @@ impl<'a> SubscribeCommand<'a> {
         }
     }
 
-    /// Also returns the keys, and whether the line has `--deletions`.
+    /// Like [`Self::parse`], and also returns the keys, and whether the line has `--deletions`.
     pub(super) fn parse_with_keys(rest: &'a str) -> Result<(Self, Option<Keys>, bool), LineError> {
         let usage = USAGE_SUBSCRIBE;
         let (pattern, mut rest) = take_word(rest, usage)?;

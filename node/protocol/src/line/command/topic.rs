@@ -90,7 +90,8 @@ impl<'a> TopicCommand<'a> {
         Ok(Self { topic, op, id })
     }
 
-    /// Parses a valid `CANCEL` that ends with `--own`. This type is released, so it cannot get a field for the option.
+    /// Parses a valid `CANCEL` that ends with `--own`. This is a separate function, because adding a field for the
+    /// option would break the released API.
     pub fn parse_own_cancel(line: &'a [u8]) -> Option<Self> {
         let (verb, rest) = next_word(str::from_utf8(line).ok()?.trim_end().strip_suffix(" --own")?);
         Self::parse_cancel(rest)
@@ -102,7 +103,8 @@ impl<'a> TopicCommand<'a> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
         match &self.op {
-            // A publish can create a topic with such a name, so the other changes accept it.
+            // Refuse a name that looks like a pattern only when creating a topic. A publish can create a topic with
+            // such a name, so the other changes must accept it.
             TopicAction::Create { settings, .. } => {
                 check(
                     Pattern::new(self.topic).is_ok_and(|name| name.is_literal()),

@@ -81,7 +81,7 @@ pub enum WorkRequest {
     },
     /// Moves the group to a cluster time, in microseconds since the Unix epoch.
     SeekSince(i64),
-    /// Joins an existing group as a member that extends its records.
+    /// Joins an existing group as a member that extends the deadlines of its records.
     Work {
         max_in_flight: u64,
     },
@@ -110,7 +110,7 @@ pub enum WorkRequest {
     },
 }
 
-/// The options of a command that are not used yet. A flag has an empty value.
+/// The options of a command line that the parser has not consumed yet. A flag has an empty value.
 struct Options<'a> {
     given: Vec<(&'a str, &'a str)>,
     usage: LineError,
@@ -183,7 +183,8 @@ impl<'a> Options<'a> {
         self.read("--receipt", decoded)?.ok_or(self.usage)
     }
 
-    /// A worker may have cut its error inside a character.
+    /// Takes the worker's error text. Invalid UTF-8 is tolerated, because a worker may have truncated its error inside
+    /// a character.
     fn error(&mut self) -> Result<Option<String>, LineError> {
         let bytes = self.read("--error", |word| decode_bytes(word).ok_or(BAD_ERROR))?;
         Ok(bytes.map(|bytes| stored_error(&String::from_utf8_lossy(&bytes)).to_owned()))
@@ -335,7 +336,8 @@ impl<'a> WorkCommand<'a> {
             |receipt: &str| check((1..=MAX_RECEIPT_BYTES).contains(&receipt.len()), BAD_RECEIPT);
         check_topic(self.topic)?;
         match &self.request {
-            // The name of a NATS consumer may be as long as that of a topic.
+            // Also accept a valid topic name here, because the name of a NATS consumer may be as long as that of a
+            // topic.
             WorkRequest::Settle { .. } => check_topic(self.group).or_else(|_| check_group(self.group))?,
             _ => check_group(self.group)?,
         }
@@ -539,7 +541,7 @@ mod tests {
             let error = Command::parse(line.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(cause), "{line}: {error}");
         }
-        // The messages of a wrong finish must not be stored one by one.
+        // An invalid finish must give a batch error, so that its messages are not stored one by one.
         assert!(matches!(
             Command::parse(b"BATCH 1 --ack t g"),
             Err(CommandError::Batch(_))

@@ -11,7 +11,8 @@ use crate::{
     schedule::{EVERY_MS, MAX_NAME_BYTES, MAX_TEXT_BYTES, Overlap, Schedule, Times, UTC, qualified_names},
 };
 
-/// Maximum length of a cron expression and of a zone's name. Listing every value of every field takes about half of it.
+/// Maximum length of a cron expression and of a time zone's name, in bytes. An expression that lists every value of
+/// every field needs about half of this.
 const MAX_TIMES_BYTES: usize = 1_024;
 
 pub(super) const USAGE_SET: LineError = LineError::Usage(
@@ -44,7 +45,7 @@ pub fn check_listed_schedule_name(text: &str) -> Result<(), LineError> {
 }
 
 impl Times {
-    /// Makes the times from the options of a request.
+    /// Creates a schedule's times from the options of a request: a cron expression with its zone, or an interval.
     pub fn of(cron: Option<String>, zone: Option<String>, every_ms: Option<u64>) -> Result<Self, LineError> {
         let zone = zone.unwrap_or_else(|| UTC.to_owned());
         match (cron, every_ms) {

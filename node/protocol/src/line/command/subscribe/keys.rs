@@ -47,7 +47,7 @@ impl Keys {
         matches!(self, Self::Matching(pattern) if pattern.as_str() == ">")
     }
 
-    /// Checks that these keys can limit `subscribe`.
+    /// Checks that the subscription `subscribe` may be limited to these keys.
     pub(super) fn check(&self, subscribe: &SubscribeCommand<'_>) -> Result<(), LineError> {
         check_key(self.as_str())?;
         check(subscribe.group.is_none(), IN_GROUP)?;
@@ -66,8 +66,8 @@ pub struct KeySubscribeCommand<'a> {
 }
 
 impl<'a> KeySubscribeCommand<'a> {
-    /// Parses a line without its end. Returns `None` unless it is a valid `SUBSCRIBE`; [`crate::line::Command::parse`] then has the
-    /// error.
+    /// Parses a line without its end. Returns `None` unless the line is a valid `SUBSCRIBE`. To get the error for such
+    /// a line, call [`crate::line::Command::parse`].
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         Self::parse_with_deletions(line).map(|(command, _)| command)
     }

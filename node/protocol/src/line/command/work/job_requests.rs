@@ -81,7 +81,7 @@ pub enum JobRequest {
         filter: JobFilter,
         limit: u64,
     },
-    /// Does one step of retrying or cancelling the jobs that a filter selects.
+    /// Retries or cancels the next batch of the jobs that a filter selects.
     SteerAll {
         queue: String,
         filter: JobFilter,
@@ -97,7 +97,8 @@ pub enum JobRequest {
     Unwait {
         tag: u64,
     },
-    /// Takes the next job that has died without an answer, or with `reported` confirms the one with this ticket.
+    /// Takes the next job that has died without an answer from its worker. With `reported`, instead confirms that the
+    /// crash with this ticket was reported.
     Crashed {
         queue: String,
         reported: Option<u64>,
@@ -137,7 +138,7 @@ impl JobFilter {
         })
     }
 
-    /// Returns the three numbers that say where the search goes on.
+    /// Parses the cursor `next` into the three numbers that say where the search continues.
     #[doc(hidden)]
     pub fn position(&self) -> Result<[u64; 3], LineError> {
         let Some(next) = &self.next else {
@@ -150,7 +151,8 @@ impl JobFilter {
             .ok_or(BAD_NEXT)
     }
 
-    /// Returns the unique name, if the filter selects only jobs that still hold it. An index finds those without a scan.
+    /// Returns the unique name, if the filter selects only jobs that still hold that name. An index finds such jobs
+    /// without a scan.
     #[doc(hidden)]
     pub fn held_name(&self) -> Option<&str> {
         self.unique
@@ -454,9 +456,10 @@ pub enum JobReply {
     /// `None` if the job is unknown to the cluster or has been deleted.
     Job(Option<Box<JobRecord>>),
     Page(JobPage),
-    /// For a single job that the cluster does not know, it has no `state`.
+    /// The result of retrying or cancelling jobs. If the request named a single job that the cluster does not know, the
+    /// result has no `state`.
     Steered(Steered),
-    /// The tag of the wait.
+    /// The node has registered the wait with this tag.
     Waiting(u64),
     Unwaited(u64),
     Crashed(Option<Box<Crashed>>),

@@ -45,7 +45,8 @@ pub enum JobWrite<'a> {
     Enqueue(PublishCommand<'a>, JobOptions),
     Done(DoneCommand),
     Fail(FailCommand),
-    /// Parsing does not check the command's values, so that a wrong value need not end the connection.
+    /// `STEP`. Parsing does not check the command's values, so that an invalid value does not force the node to close
+    /// the connection.
     Step(StepCommand),
     /// `FAIL` with the name of the join whose children have caused the error. A retry of the job runs those children again.
     FailInJoin(FailCommand, String),
@@ -58,7 +59,8 @@ pub enum JobWrite<'a> {
 pub struct DoneCommand {
     pub queue: String,
     pub receipt: String,
-    /// No bytes and no content type, or a JSON `null`, say that the handler has returned nothing.
+    /// The size of the result in bytes. An empty result without a content type, or a JSON `null`, means that the
+    /// handler has returned nothing.
     pub result_bytes: u64,
     pub content_type: Option<String>,
     /// Why the worker cannot send the result, such as a value that is no JSON.
@@ -161,8 +163,9 @@ impl JobOptions {
 }
 
 impl FailCommand {
-    /// Returns the answer for the group, whose lists and dead letters have only the part of the error with its cause.
-    /// That is the end of a Python traceback, and the start of a JavaScript stack, which begins with its kind.
+    /// Returns this failure as an answer for the consumer group. The group's lists and dead letters keep only the part
+    /// of the error that has its cause: the end of a Python traceback, or the start of a JavaScript stack, which begins
+    /// with the error's kind.
     pub fn verdict(&self) -> Verdict {
         let is_stack = self
             .kind
@@ -274,7 +277,7 @@ impl<'a> JobWrite<'a> {
         }
     }
 
-    /// Returns the join that a `FAIL` blames.
+    /// Returns the name of the join whose children have caused the error of a `FAIL`.
     pub fn failed_join(&self) -> Option<&str> {
         match self {
             Self::FailInJoin(_, join) => Some(join),
@@ -350,7 +353,8 @@ impl<'a> JobWrite<'a> {
     }
 }
 
-/// Decodes an error. A worker may have cut it inside a character.
+/// Decodes a percent-encoded error text. Invalid UTF-8 is replaced, because a worker may have truncated the text inside
+/// a character.
 fn lossy(word: &str) -> Result<String, LineError> {
     let bytes = decode_bytes(word).ok_or(BAD_ERROR)?;
     Ok(kept_error(&String::from_utf8_lossy(&bytes)))

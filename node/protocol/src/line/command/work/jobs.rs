@@ -1,5 +1,5 @@
-//! The commands for queues, and for what people do with jobs. They are not variants of [`crate::line::Command`], because
-//! programs match that type exhaustively.
+//! The commands for queues, and for an operator's actions on jobs. They are not variants of [`crate::line::Command`],
+//! because programs match that type exhaustively.
 
 use super::{
     super::{
@@ -89,7 +89,7 @@ pub enum JobsCommand {
     Run(GroupName, JobsToRun),
     Cancel(GroupName, JobsToCancel),
     Jobs(GroupName, JobQuery),
-    /// Replaces the dismissed harms of a group.
+    /// Replaces the list of a group's dismissed warnings.
     Dismiss(GroupName, Vec<Harm>),
     /// Lists the lanes whose names sort after `after`.
     Lanes {
@@ -109,7 +109,7 @@ pub enum JobsCommand {
         id: String,
         before: Option<u64>,
     },
-    /// Lets the node extend each job of this connection's member for so many milliseconds.
+    /// Asks the node to extend the deadline of each job of this connection's member, for up to this many milliseconds.
     Hold(GroupName, u64),
     /// Says that the jobs that were sent so far have reached the worker of this connection's member.
     Taken(GroupName),
@@ -127,7 +127,7 @@ pub struct GroupName {
 impl GroupName {
     fn check(&self) -> Result<(), LineError> {
         check_topic(&self.topic)?;
-        // The name of a NATS consumer may be as long as that of a topic.
+        // Also accept a valid topic name here, because the name of a NATS consumer may be as long as that of a topic.
         check_topic(&self.group).or_else(|_| check_group(&self.group))
     }
 
@@ -165,7 +165,8 @@ impl JobsCommand {
     /// Parses a line without its end. Returns `None` if it is no command of this kind.
     pub fn parse(line: &[u8]) -> Option<Result<Self, LineError>> {
         let (verb, rest) = next_word(str::from_utf8(line).ok()?);
-        // With a message id and no such option, `CANCEL` deletes a delayed message.
+        // `CANCEL` is a command about jobs only if it has `--offsets` or `--key`. Otherwise it deletes a delayed
+        // message by its id.
         let names_jobs = || {
             let mut options = rest.split_whitespace().skip(2);
             options.any(|word| matches!(word, "--offsets" | "--key"))

@@ -128,7 +128,8 @@ fn push_flag(out: &mut Vec<u8>, flag: &str, is_set: bool) {
 }
 
 impl StepCommand {
-    /// Also returns whether `--stay` is given. The caller must [`Self::check`] the values.
+    /// Parses the arguments of `STEP`, and also returns whether `--stay` is given. The caller must [`Self::check`] the
+    /// values.
     pub(super) fn parse(queue: &str, value_bytes: u64, rest: &str) -> Result<(Self, bool), LineError> {
         let mut options = Options::parse(rest, USAGE_STEP)?;
         let (name, action) = options.step_action()?;
