@@ -74,7 +74,7 @@ pub(crate) type Refusal = (StatusCode, String);
 
 #[derive(Clone)]
 struct Admin {
-    /// A session without rights, for the probes.
+    /// A session without rights, for answering the health probes.
     node: Session,
     events: Arc<Events>,
     gate: Arc<Gate>,
@@ -104,8 +104,8 @@ pub(crate) async fn serve(
     tokio::join!(events.run(), http::serve(listener, gate, router, shutdown));
 }
 
-/// Serves other documents with the rights of the admin port. Tools request them under service names, so host names that no
-/// public web site can have are accepted, too.
+/// Serves the routes in `documents` on another port, with the same rights check as the admin port. Monitoring tools
+/// address these routes by service names, so the `Host` check also accepts names that only a private network can have.
 pub(crate) async fn serve_beside(
     listener: Listener,
     gate: Arc<Gate>,
@@ -116,14 +116,16 @@ pub(crate) async fn serve_beside(
     let check =
         axum::middleware::from_fn_with_state(Arc::<[String]>::from(host_names), access::check_service);
     let documents = documents.layer(axum::middleware::from_fn(login::monitor_unless_probe));
-    // A middleware of the router itself would run after the routing.
+    // Wrap the router in an outer router, so that the path is corrected before the routing. A middleware on the inner
+    // router would run only after the routing.
     let documents = Router::new()
         .fallback_service(documents.layer(check))
         .layer(axum::middleware::map_request(with_one_slash));
     http::serve(listener, gate, documents, shutdown).await;
 }
 
-/// Turns `//varz` into `/varz`. The Helm chart of NATS gives its exporter a URL that ends in a slash.
+/// Turns a path like `//varz` into `/varz`. The NATS exporter sends such paths, because the NATS Helm chart gives it a
+/// base URL that ends in a slash.
 async fn with_one_slash(mut request: axum::extract::Request) -> axum::extract::Request {
     let target = request
         .uri()

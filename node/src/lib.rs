@@ -1,7 +1,7 @@
-//! The ports of a Wiber node, and the program around them. A port parses, calls its user's
+//! The ports of a Wiber node, and the program that runs them. A port parses a request, calls the user's
 //! [`wiber_broker::Session`], and formats the answer.
 
-// The futures of a connection are nested deeper than the compiler's default limit.
+// Raise the recursion limit, because the futures of a connection are nested deeper than the compiler's default allows.
 #![recursion_limit = "256"]
 
 mod admin;

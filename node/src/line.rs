@@ -30,13 +30,13 @@ use crate::{rare::rare, security::Gate};
 
 pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 
-/// What all connections of the port share.
+/// The state that all connections of the client port share.
 pub struct Clients {
     /// A session without rights, for the counters and the trace.
     node: Session,
     pace: Mutex<subscription::pace::Pace>,
     turns: tokio::sync::Semaphore,
-    /// The lines for `SUB`, and those for `SUBSCRIBE`.
+    /// Formats and caches the record lines for `SUB`. The next field does the same for `SUBSCRIBE`.
     messages: Renderer,
     records: Renderer,
     lag_records: u64,
@@ -46,7 +46,8 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// A subscriber gets a `LAG` line when more than `lag_records` are waiting for it, normally [`LAG_RECORDS`].
+    /// Creates the shared state. A subscriber gets a `LAG` line when more than `lag_records` records are waiting for
+    /// it. The usual value is [`LAG_RECORDS`].
     pub fn new(node: Session, lag_records: u64) -> Arc<Self> {
         let [messages, records] = Renderer::all([
             |committed, out| committed.view().write_msg(out),

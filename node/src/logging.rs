@@ -25,7 +25,8 @@ use self::{
 /// The log filter if neither `--log` nor `RUST_LOG` is given.
 const DEFAULT_FILTER: &str = "info";
 /// The log levels of libraries, unless the log filter names the library. The Raft engine's warnings are off, because
-/// the engine repeats them every second while a peer is lost. Its handle only logs that it has stopped, also at a clean stop.
+/// the engine repeats them every second while a peer is lost. The engine's handle logs nothing useful: only that the
+/// engine has stopped, even after a clean stop.
 const LIBRARIES: &str = "openraft=error,openraft::raft=off,hyper=warn,hyper_util=warn,axum=warn,tower=warn,tokio_util=warn,mio=warn";
 
 /// Why logging could not be set up.
@@ -42,7 +43,7 @@ pub enum ConsoleError {
 /// Keeps the output threads running. Dropping the guard waits up to a second for each output to write its queued lines.
 #[derive(Debug)]
 pub struct ConsoleGuard {
-    /// Dropping an output writes its queued lines.
+    /// Kept only to be dropped: dropping an output writes its queued lines.
     _outputs: Vec<Output>,
 }
 

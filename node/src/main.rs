@@ -1,7 +1,7 @@
 //! `wiber-node`: one node of a Wiber cluster.
 
-/// The allocator of glibc gives each thread an arena that keeps its peak. Snapshots are made on changing threads, so the
-/// memory would grow for hours.
+/// Replaces glibc's allocator, which gives each thread an arena that never shrinks below its peak. Snapshots are made
+/// on changing threads, so with glibc the memory use would grow for hours.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,7 +1,7 @@
 //! The NATS port (`docs/nats.md`).
 //!
-//! Core messages bypass the log: each reaches the current subscribers on all nodes at most once. `jetstream/` also
-//! stores those whose subjects belong to a stream.
+//! Core NATS messages bypass the log: each message reaches the current subscribers on all nodes at most once. If a
+//! message's subject belongs to a stream, `jetstream/` also stores the message.
 
 mod client;
 mod console;
@@ -54,9 +54,10 @@ const VERSION: &str = "2.14.9-wiber";
 /// The subscriptions and outboxes of all NATS connections of a node.
 pub(crate) struct Hub {
     router: Mutex<Router>,
-    /// Notifies its current waiters when this node may have to deliver for another push consumer.
+    /// Notified when a new subscriber may mean that this node must deliver for another push consumer. Only tasks that
+    /// are already waiting are woken.
     subscribed: Notify,
-    /// The latest presence that each other node has announced.
+    /// The latest description that each other node has announced about itself.
     presences: watch::Sender<BTreeMap<RaftId, Presence>>,
     directory: watch::Sender<Directory>,
 }
@@ -85,14 +86,15 @@ impl Drop for Registered<'_> {
     }
 }
 
-/// How a client's bytes travel.
+/// Whether a client connects over plain TCP or over WebSocket.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Tcp,
     WebSocket,
 }
 
-/// The NATS side of a node. A node without a NATS port has it, too, because a leader republishes messages, and pushes them into streams.
+/// The NATS side of a node. It exists even on a node without a NATS port, because any leader must republish messages
+/// and push them into streams.
 pub(crate) struct Port {
     pub hub: Arc<Hub>,
     node: NatsNode,
@@ -117,7 +119,7 @@ impl Port {
         })
     }
 
-    /// Works with the other nodes, and announces the node's stop.
+    /// Exchanges NATS messages and addresses with the other nodes, and announces when this node is about to stop.
     pub(crate) async fn join_cluster(self: Arc<Self>) {
         let connect = async {
             if !self.info.is_configured {
@@ -135,7 +137,8 @@ impl Port {
         tokio::join!(connect, announce, self.keep_directory());
     }
 
-    /// Accepts clients until the lame duck mode begins, and serves them until the node stops.
+    /// Accepts clients until the node announces that it will stop (lame duck mode), and serves them until the node
+    /// stops.
     pub(crate) async fn serve(self: Arc<Self>, listener: Listener, gate: Arc<Gate>, transport: Transport) {
         let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, self.stop.clone())
             .allowing_pauses(Arc::default());

@@ -39,8 +39,8 @@ pub use stamp::Stamper;
 /// must wait.
 pub(crate) const QUEUED_SUBMISSIONS: usize = 1_024;
 /// Maximum number of submissions from followers in the leader's queue: [`FORWARDS_IN_FLIGHT`] for each of eight
-/// followers. When the queue is full, the leader refuses further submissions. If it waited instead, votes on the same
-/// connection would be delayed.
+/// followers. When the queue is full, the leader refuses further submissions. Waiting for space instead would delay the
+/// votes that arrive on the same connection.
 pub(crate) const QUEUED_FORWARDS: usize = 64;
 /// Maximum number of unanswered batches that a follower sends to the leader of the current term.
 pub(crate) const FORWARDS_IN_FLIGHT: usize = 8;

@@ -15,7 +15,8 @@ use axum::{
 use wiber_net::names::bare;
 
 pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
-    // Health probes use the host names of services and load balancers, and the answers to probes are public.
+    // Accept any host name for a health probe. Probes use the names of services and load balancers, and their answers
+    // are public anyway.
     let is_probe = super::login::is_probe(&request);
     let asked = request.uri().host().or_else(|| host_header(request.headers()));
     match asked {

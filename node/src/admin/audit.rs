@@ -15,12 +15,12 @@ use parking_lot::Mutex;
 use wiber_broker::Session;
 use wiber_telemetry::audit::{Outcome, listed_json};
 
-/// Returns what a request does, or `None` if it gets no line.
+/// Returns the action name for a request's audit line, or `None` if the request is not audited here.
 fn action(method: &Method, path: &str) -> Option<&'static str> {
     Some(match path {
         "/backup" => "back up",
         _ if method.is_safe() => return None,
-        // The session itself logs the changes that these routes make.
+        // Write no audit line here, because the session itself audits the changes that these routes make.
         "/nats/tail" | "/nats/request" | "/backup/news" | "/import" | "/restore" => return None,
         "/members" => "change members",
         "/switch-format" => "switch log format",
@@ -40,7 +40,8 @@ pub(super) async fn log(request: Request, next: Next) -> Response {
     let entry = Arc::new(Mutex::new(Some(
         session.audit(action, &format!("{method} {path}")),
     )));
-    // The handler limits the size of the body.
+    // Copy the request body for the audit line while the handler reads it. The copy needs no size limit, because the
+    // handler limits the body.
     let (described, mut seen) = (entry.clone(), Vec::new());
     let request = request.map(|body| {
         Body::from_stream(body.into_data_stream().inspect_ok(move |bytes| {
@@ -53,11 +54,11 @@ pub(super) async fn log(request: Request, next: Next) -> Response {
     let (head, mut body) = next.run(request).await.into_parts();
     let outcome = match head.status {
         status if status.is_success() => Outcome::Done(None),
-        // The leader may have begun the change before it became unavailable.
+        // Audit the outcome as unknown, because the leader may have begun the change before it became unavailable.
         StatusCode::SERVICE_UNAVAILABLE if matches!(&*path, "/members" | "/clean" | "/clean/cancel") => {
             Outcome::Unknown
         }
-        // The answer to a malformed body can quote a key.
+        // Audit only the status, not the answer's text, because the answer to a malformed body can quote a secret key.
         status @ StatusCode::UNPROCESSABLE_ENTITY => Outcome::refused(status),
         status => {
             // The body of a refusal is in memory, so reading it cannot fail.

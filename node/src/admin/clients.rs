@@ -23,7 +23,7 @@ use super::{
 
 const MAX_BODY_BYTES: usize = 128 << 10;
 
-/// What the other ports do for these routes.
+/// The operations that the client ports provide for these routes.
 pub(crate) trait Ports: Send + Sync {
     fn clients(&self, report: &Report) -> NodeClients;
     fn tail(&self, tail: NatsTail, session: &Session) -> Result<NatsMessages, Refusal>;

@@ -1,10 +1,11 @@
 //! `/events`: streams the node's status and its trace as server-sent events.
 //!
 //! A single task creates the status documents for all listeners. It creates at most ten a second, but reports a new
-//! role or term at once. A slow listener gets only the newest document. It may also miss trace events, and is told how
-//! many.
+//! role or term at once. A slow listener gets only the newest document. A slow listener may also miss trace events, and
+//! is told how many.
 //!
-//! All nodes create their documents on the same beat of cluster time, so that a reader can compare their log positions.
+//! All nodes create their documents at the same instants of cluster time, so that a reader can compare their log
+//! positions.
 
 use std::{
     convert::Infallible,
@@ -42,7 +43,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The state that all listeners of `/events` share.
 pub(super) struct Events {
-    /// The report of the first listener. All listeners may see the same status.
+    /// The handle from which the status documents are built, taken from the first listener. One handle is enough,
+    /// because all listeners may see the same status.
     report: OnceLock<Report>,
     /// The newest status document, as JSON.
     status: watch::Sender<Arc<str>>,
@@ -105,8 +107,8 @@ impl Events {
         let until_beat_us = BEAT_US - report.cluster_us().rem_euclid(BEAT_US);
         let beat = Instant::now() + Duration::from_micros(until_beat_us.unsigned_abs());
         loop {
-            // The timer fires up to a millisecond late, and a busy cluster commits several entries in that time. So the
-            // first change after the beat ends the wait, too.
+            // Also end the wait on the first status change after the due time (`beat`), without waiting for the timer.
+            // The timer fires up to a millisecond late, and a busy cluster commits several entries in that time.
             if Instant::now() >= beat || report.role_and_term() != sent_state {
                 return;
             }

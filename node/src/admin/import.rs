@@ -49,7 +49,8 @@ async fn step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answ
     })
 }
 
-/// Revokes the earlier attempts of a step, and returns a session with the name of this attempt.
+/// Revokes the earlier attempts of an import step, so that they cannot take effect later. Returns a session whose
+/// connection has the name of this attempt.
 async fn named(session: &Session, headers: &HeaderMap) -> Result<Session, Refusal> {
     let text_of = |header| {
         headers

@@ -1,5 +1,5 @@
-//! Logs in the user of each request (HTTP Basic authentication). A handler takes what it needs of the user's session as
-//! an argument: [`Monitor`] or [`Operate`].
+//! Logs in the user of each request (HTTP Basic authentication). A handler declares the access that it needs through an
+//! argument of the type [`Monitor`] or [`Operate`].
 
 use axum::{
     extract::{FromRequestParts, Request, State},
@@ -37,7 +37,8 @@ pub(super) async fn check(State(caller): State<Caller>, mut request: Request, ne
         }
     };
     if !caller.is_authenticated() {
-        // The gate ends this connection soon, so a health probe must not use it again.
+        // Tell the client not to reuse the connection, because the gate soon closes a connection that has not logged
+        // in. Otherwise a later health probe could fail on it.
         response
             .headers_mut()
             .insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -67,7 +67,8 @@ fn is_local(query: Option<&str>) -> bool {
 pub(super) async fn get(Monitor(report): Monitor, RawQuery(query): RawQuery) -> Response {
     if let Some(leader) = report.members().1.filter(|_| !is_local(query.as_deref())) {
         let answer = admin::fetch(&leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await;
-        // The leader may run an older version, or no longer lead.
+        // Use the leader's answer only if it parses and still names that node as the leader. The node may run an older
+        // version, or may no longer lead.
         if let Ok((StatusCode::OK, body)) = answer
             && let Ok(members) = serde_json::from_slice::<Members>(&body)
             && members.leader.as_ref() == Some(&leader.id)
@@ -141,7 +142,8 @@ fn why_unavailable(operator: &Operator) -> String {
     })
 }
 
-/// Returns the answer to a request for a change. `None` if another node must do the change, or if there is no majority.
+/// Returns the HTTP response to a request for a membership change. Returns `None` if another node must do the change,
+/// or if there is no majority.
 fn answer(operator: &Operator, changed: Result<(), ChangeError>) -> Option<Response> {
     let (status, reason) = match changed {
         Ok(()) => return Some(Json(operator.members()).into_response()),
@@ -164,7 +166,8 @@ pub(super) async fn change(
     longest: Duration,
     other_leader: impl Fn() -> Option<NodeSpec>,
 ) -> Response {
-    // The time in which a leader works on the change does not count.
+    // The start of the current period without a working leader. Time in which a leader works on the change does not
+    // count towards the timeout.
     let mut failing_since = Instant::now();
     loop {
         if let Some(refusal) = outdated(operator, seen_index) {
@@ -177,7 +180,7 @@ pub(super) async fn change(
             return answer;
         }
         if has_led && !unchanged {
-            // The change may have been done before leadership was lost.
+            // Mark the request as repeated, because the change may have been done before leadership was lost.
             request.again = true;
             if operator.members().lost_majority().is_none() {
                 failing_since += asked.elapsed();
@@ -243,7 +246,8 @@ async fn pass_on(
         while other_leader().as_ref() == Some(leader) {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        // The answer may be on its way, for example if this node was just removed.
+        // The leader has changed, but wait a little longer, because its answer may be on its way. That happens, for
+        // example, if this node was just removed.
         tokio::time::sleep(GET_TIMEOUT).await;
     };
     let answer = tokio::select! {

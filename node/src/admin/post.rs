@@ -38,7 +38,8 @@ pub(super) async fn large_json_body(
     .await
 }
 
-/// As with JSON, browsers send this content type to another site only with that site's permission.
+/// Reads a binary body. The required content type protects against web pages as JSON does: browsers send it to another
+/// site only with that site's permission.
 pub(super) async fn binary_body(
     headers: &HeaderMap,
     body: Body,

@@ -24,11 +24,12 @@ pub(super) async fn handle(
                 let reason = "`topics` must be `recent` or `all`, and `names` must be `current` or `all`\n";
                 return (StatusCode::BAD_REQUEST, reason).into_response();
             }
-            // Existing scrapers may send parameters of their own.
+            // Ignore unknown parameters, because existing scrapers may send parameters of their own.
             _ => {}
         }
     }
-    // Rendering thousands of topics and reading the files of `/proc` would delay the publishes on this thread.
+    // Render on the blocking pool. Rendering thousands of topics and reading the files of `/proc` would otherwise delay
+    // the publishes on this thread.
     let rendered = tokio::task::spawn_blocking(move || {
         let mut status = if all_topics {
             report.status_with_all_topics()

@@ -1,4 +1,5 @@
-//! Serves a connection that began with `CHANNELS`. Each of its channels is a client like any other, of the same user.
+//! Serves a connection that began with `CHANNELS`, which multiplexes many line connections (*channels*). Each channel
+//! is served like a separate client of the same user.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -11,18 +12,20 @@ use wiber_protocol::line::Reply;
 use super::{Clients, connection, refusals};
 use crate::socket::{Input, Output};
 
-/// Maximum number of channels of one user, or of one address without a login. A further one gets `ERR unavailable` and is
-/// closed.
+/// Maximum number of channels of one user, or of one address without a login. A further channel gets `ERR unavailable`
+/// and is closed.
 const MAX_OWN_CHANNELS: usize = 16_384;
-/// Maximum number of channels of all clients together. A further one gets `ERR unavailable` and is closed.
+/// Maximum number of channels of all clients together. A further channel gets `ERR unavailable` and is closed.
 const MAX_CHANNELS: usize = 2 * MAX_OWN_CHANNELS;
 
-/// The open channels of all connections. Each one holds a clone of its owner's token.
+/// Counts the open channels of each owner (a user or an address). Each channel holds a clone of its owner's `Arc`, so
+/// the reference count gives their number.
 #[derive(Default)]
 pub(super) struct OpenChannels(BTreeMap<String, Arc<()>>);
 
 impl OpenChannels {
-    /// Returns the place for another channel of `owner`, or the reason for a refusal.
+    /// Reserves another channel for `owner`, and returns the token that the channel must hold while it is open. If a
+    /// limit is reached, returns the reason for the refusal.
     fn take(&mut self, owner: &str) -> Result<Arc<()>, String> {
         let open = |token: &Arc<()>| Arc::strong_count(token) - 1;
         self.0.retain(|_, token| open(token) > 0);
@@ -57,7 +60,8 @@ pub(super) async fn serve(
             Ok(place) => place,
             Err(reason) => {
                 let refusal = refusals::line(Reply::Unavailable { reason: &reason });
-                // A client whose connection is congested only sees that the channel is closed.
+                // Try to write the refusal without waiting. If the connection is congested, the client only sees that
+                // the channel is closed.
                 drop(channel.write_all(&refusal).now_or_never());
                 return;
             }
@@ -67,7 +71,8 @@ pub(super) async fn serve(
             let (input, output) = (Box::new(channel.clone()), Box::new(channel.clone()));
             tokio::select! {
                 biased;
-                // A pull that is dropped gives its records back, and they lose no attempt.
+                // Stop serving as soon as the channel closes. That is safe for a running pull: when dropped, it returns
+                // its records to the group without using up a delivery attempt.
                 () = channel.closed() => {}
                 _ = connection::serve(session, address, input, output, clients) => {}
             }

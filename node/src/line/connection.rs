@@ -1,7 +1,8 @@
 //! Reads the commands of one client and passes them on in order.
 //!
-//! Publishes that arrive together share a log entry. Every other command waits until all earlier commands are answered.
-//! So `HISTORY` also returns what the same connection has just published. `order.rs` keeps writes from overtaking.
+//! Publishes that arrive together share a log entry. Every other command waits until all earlier commands are answered,
+//! so `HISTORY` also returns what the same connection has just published. `order.rs` keeps writes from overtaking
+//! earlier commands.
 
 mod batch;
 mod commands;
@@ -82,7 +83,7 @@ pub(super) async fn serve(
     ));
     tokio::select! {
         biased;
-        // The client can no longer receive answers, so no further command is read.
+        // The responder has ended, so the client can no longer receive answers. Stop reading its commands.
         _ = &mut responder => return None,
         expects_answers = reader.run(read) => if !expects_answers {
             return None;
@@ -113,7 +114,8 @@ struct Reader<'a> {
     turn_bytes: usize,
     awaited: Option<Awaited>,
     batch: Option<OpenBatch>,
-    /// The batches in the writer. While the writer holds batches, it holds no other records.
+    /// Where each batch starts among the records in the writer. While the writer holds batches, it holds no other
+    /// records.
     heads: Vec<BatchStart>,
     /// The size of the read buffer for the next read, in bytes.
     read_bytes: usize,
@@ -129,7 +131,8 @@ impl Reader<'_> {
         let mut is_first = true;
         loop {
             if is_first && lines.buffer().starts_with(&TLS_START) {
-                // This node has no `tls:`. Without an answer, the client would wait for its timeout.
+                // The client has begun a TLS handshake, but this node has no `tls:` setting. Send a TLS alert, so that
+                // the client does not wait for its timeout.
                 return self
                     .reply(PendingReply::Line(NO_TLS_ALERT.to_vec()))
                     .await
@@ -146,7 +149,8 @@ impl Reader<'_> {
             }
             lines.set_max_line_bytes(self.limits().line_bytes());
             while let Some(line) = lines.next_line() {
-                // Release the memory permit now, because the command may take a while. An open batch still needs it.
+                // Release the memory permit for large input now, because the command may take a while. Keep the permit
+                // if a batch is open, because the batch still needs it.
                 if self.batch.is_none() {
                     self.large_input = None;
                 }
@@ -209,7 +213,8 @@ impl Reader<'_> {
         match received {
             Ok(0) => finish(self.close_batch().await),
             Ok(bytes) => {
-                // A read that does not fill the buffer has emptied the socket, so the next read will wait.
+                // Reset the count if the read did not fill the buffer. The socket is then empty, so the next read will
+                // wait and let other tasks run.
                 self.turn_bytes = if bytes < read_bytes {
                     0
                 } else {

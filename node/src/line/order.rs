@@ -1,11 +1,11 @@
 //! Makes the commands of one connection take effect in their order.
 //!
-//! The reader submits writes at once, so that they share commits, and the log keeps their order. The responder carries out
-//! all other commands, each after the answers to the earlier ones. So only a write could overtake. It waits for the earlier
-//! commands whose [`PendingEffect`] precedes it.
+//! The reader submits writes at once, so that they share commits, and the log keeps their order. The responder carries
+//! out all other commands, each after the earlier commands are answered. So only a write could overtake an earlier
+//! command. To prevent that, a write waits for the earlier commands whose [`PendingEffect`] must come first.
 //!
-//! A pull that waits for records has had its turn, and so have the waiting pulls behind it. If a write needs another
-//! command behind such a pull, the pull ends early.
+//! A pull that is waiting for records does not block later writes, and neither do the waiting pulls queued behind it.
+//! If a write must wait for another kind of command behind such a pull, the pull ends early.
 
 use std::collections::VecDeque;
 
@@ -18,15 +18,17 @@ use wiber_protocol::{
     work_op::Verdict,
 };
 
-/// With more unanswered effects than this, a write waits for the oldest ones.
+/// Maximum number of unanswered commands whose effects are tracked. Beyond this number, a write waits until the oldest
+/// ones are answered.
 const MAX_PENDING_EFFECTS: usize = 512;
 
-/// A command whose effect may come later than that of a following write.
+/// The effect of an unanswered command, which a later write could overtake. The variant decides which writes must wait
+/// for the command.
 #[derive(PartialEq, Eq)]
 pub(super) enum PendingEffect {
-    /// A command whose result any write may change.
+    /// A command whose result could be changed by any write, so all writes wait for it.
     Any,
-    /// A pull that may wait.
+    /// A pull, which may wait for records.
     Pull,
     /// A command that concerns only the delivery of the record at this offset.
     Delivery(u64),
@@ -39,7 +41,7 @@ pub(super) enum PendingEffect {
 impl PendingEffect {
     pub(super) fn of_job(request: &JobRequest) -> Option<Self> {
         match request {
-            // These requests must not hold up the next enqueue.
+            // These requests have no pending effect, so that they do not delay the next enqueue.
             JobRequest::Wait { .. }
             | JobRequest::Unwait { .. }
             | JobRequest::Format
@@ -93,7 +95,7 @@ impl PendingEffect {
     }
 }
 
-/// A command that the reader submits.
+/// A command that changes something, and that the reader therefore submits to the log itself.
 struct Write<'a> {
     /// `None` for a batch, whose topics are not known yet.
     topic: Option<&'a str>,
@@ -103,7 +105,7 @@ struct Write<'a> {
 #[derive(Clone, Copy)]
 enum Kind {
     Messages,
-    /// An answer to the records from the first to the last offset.
+    /// A consumer's answer, such as an acknowledgement, to the records in the offset range `(first, last)`.
     Answer(u64, u64),
     Purge,
     /// Any other change of a topic or a group.
@@ -150,7 +152,7 @@ impl<'a> Write<'a> {
     }
 }
 
-/// How far the responder is. Its replies are numbered from 1.
+/// The progress of the responder through its replies, which are numbered from 1.
 #[derive(Clone, Copy, Default)]
 struct Position {
     answered: u64,
@@ -160,7 +162,7 @@ struct Position {
     needed: u64,
 }
 
-/// What the reader and the responder of a connection share.
+/// The responder's progress, which the reader of the same connection watches.
 #[derive(Default)]
 pub(super) struct Progress(watch::Sender<Position>);
 
@@ -170,7 +172,8 @@ impl Progress {
             .send_modify(|at| (at.answered, at.is_waiting) = (at.answered + 1, false));
     }
 
-    /// Lets writes pass the current reply, a pull that begins to wait. Returns when the pull must end.
+    /// Marks the current reply as a pull that waits for records, so that later writes no longer wait for it. Returns
+    /// when the pull must end early, because a write needs a reply that is queued behind it.
     pub(super) async fn wait_as_pull(&self) {
         self.0.send_modify(|at| at.is_waiting = true);
         self.wait_for(|at| at.needed > at.answered).await;
@@ -196,10 +199,10 @@ impl AwaitedReplies {
     }
 }
 
-/// The reader's list of the effects that may have no answer yet.
+/// The reader's list of the pending effects of commands that may not be answered yet.
 pub(super) struct Order<'a> {
     progress: &'a Progress,
-    /// Each effect with its reply, the oldest first.
+    /// Each effect with the number of its reply, the oldest first.
     effects: VecDeque<(u64, PendingEffect)>,
 }
 
@@ -217,13 +220,13 @@ impl<'a> Order<'a> {
         self.effects.push_back((reply, effect));
     }
 
-    /// Returns whether every earlier effect is answered.
+    /// Returns whether all earlier commands with a pending effect are answered.
     pub(super) fn is_settled(&mut self) -> bool {
         self.forget_answered();
         self.effects.is_empty()
     }
 
-    /// Returns what `command` must wait for before the reader may take it.
+    /// Returns the replies that `command` must wait for before the reader may handle it.
     pub(super) fn obstacle(&mut self, command: &Command<'_>) -> Option<AwaitedReplies> {
         if self.effects.is_empty() {
             return None;
@@ -245,7 +248,8 @@ impl<'a> Order<'a> {
         (!obstacle.is_passed(&at)).then_some(obstacle)
     }
 
-    /// Waits until the replies in `obstacle` no longer block a write. They must already have been passed to the responder.
+    /// Waits until the replies in `obstacle` no longer block a write. These replies must already be in the responder's
+    /// queue.
     pub(super) async fn pass(&self, obstacle: AwaitedReplies) {
         self.progress.0.send_modify(|at| at.needed = obstacle.needed);
         self.progress.wait_for(|at| obstacle.is_passed(at)).await;

@@ -35,11 +35,11 @@ pub(super) struct Pages {
     pub account: Arc<Account>,
 }
 
-/// A page that counts towards the output budget while it waits.
+/// A page in the queue. It counts towards the memory budget for output while it waits.
 pub(super) type Queued = (Delivery, MemoryCharge);
 
 impl Pages {
-    /// Returns `None` if the connection is closed.
+    /// Queues a page for the responder. Returns `None` if the connection is closed.
     pub(super) async fn send(&self, delivery: Delivery) -> Option<()> {
         let charge = self
             .account

@@ -179,7 +179,7 @@ pub(super) fn group_change(
         PublishOutcome::Job(JobOutcome::Steered { .. }) => {
             WorkRefusal::TooManyPending.write(TOO_MANY_PENDING, out);
         }
-        // A change of a group has no other refusals.
+        // Unexpected: a change of a group has no other refusals. Report the result as unknown.
         _ => Reply::TimeoutWaitingCommit.write(out),
     }
 }

@@ -51,7 +51,7 @@ impl Clients {
         }
     }
 
-    /// Returns the number of clients, and the busiest ones.
+    /// Returns the number of connected clients, and the descriptions of the busiest clients.
     pub(crate) fn connected(&self) -> (usize, Vec<ConnectedClient>) {
         let register = self.register.lock();
         let mut all: Vec<_> = register

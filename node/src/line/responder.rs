@@ -44,7 +44,7 @@ use crate::{
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
-/// A client counts as reading each time that it has taken this many bytes.
+/// A client counts as making progress each time that it has read this many bytes.
 const PROGRESS_BYTES: usize = 128 << 10;
 /// Maximum capacity that the output buffer keeps after a flush, in bytes.
 const KEPT_OUT_BYTES: usize = 4 << 10;
@@ -64,7 +64,7 @@ pub(super) enum PendingReply {
     Publish(Submitted, Vec<BatchStart>),
     /// The line of a valid command that writes nothing through the connection's writer.
     Command(Box<[u8]>),
-    /// A pull that was submitted behind an answer, and its wait in milliseconds.
+    /// A pull that was already submitted directly after a worker's answer, and the pull's maximum wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
     Conversation(Box<ConversationCommand>),
     People(Box<PeopleCommand>),
@@ -97,7 +97,7 @@ impl From<std::io::Error> for Disconnected {
 }
 
 /// Answers the commands of a client. Returns when the client sends no more commands and has all answers, or when the
-/// connection is lost. Returns the connection if it goes on with channels.
+/// connection is lost. If the client asks for channels, returns the connection so that the caller can serve them.
 pub(super) async fn run(
     write: Output,
     replies: mpsc::Receiver<PendingReply>,
@@ -131,7 +131,8 @@ pub(super) async fn run(
     };
     let finished = tokio::select! {
         biased;
-        // Disconnect, so that the client looks for another node. Clients that connect later are told the reason.
+        // The node has gone out of service. Disconnect, so that the client looks for another node. Clients that connect
+        // later are told the reason.
         () = rare(session.await_end_of_service()) => Err(Disconnected),
         finished = responder.answer_all(replies, deliveries) => finished,
         () = rare(account.disconnected()) => Err(Disconnected),
@@ -159,13 +160,14 @@ struct Responder<'a> {
     has_member_changes: bool,
     /// Whether the connection has ever joined a group.
     is_member: bool,
-    /// See [`Self::await_other_half`].
+    /// Whether the responder should yield before it flushes, so that a member's next job can join the same write. See
+    /// [`Self::await_other_half`].
     awaits_half: bool,
     pages: Pages,
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
     last_number: u64,
-    /// Set by the first `WAIT`.
+    /// The jobs whose end the client is waiting for. Created by the first `WAIT`.
     waits: Option<Arc<JobWaits>>,
 }
 
@@ -240,7 +242,8 @@ impl Responder<'_> {
             if before != (self.last_number, self.subscriptions.len()) {
                 self.list_subscriptions();
             }
-            // A client that keeps sending commands must still get the records of its subscriptions.
+            // Deliver a waiting page between commands, so that a client that keeps sending commands still gets the
+            // records of its subscriptions.
             if let Ok(delivery) = deliveries.try_recv() {
                 self.deliver(delivery)?;
             }
@@ -439,7 +442,8 @@ impl Responder<'_> {
             account.written(self.out.len());
             self.out.clear();
             if self.out.capacity() > KEPT_OUT_BYTES {
-                // The next connection then gets the same memory, which is still in the processor's cache.
+                // Free a large buffer. The next connection then reuses the same memory, which is still in the
+                // processor's cache.
                 self.out = Vec::new();
             }
         }

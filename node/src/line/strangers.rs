@@ -13,7 +13,8 @@ use tokio::{
 use wiber_broker::Session;
 use wiber_net::accept::LogInterval;
 
-/// NATS clients wait for about this long. A health check closes at once.
+/// How long a NATS client waits for a greeting before it disconnects. A connection that closes sooner is probably a
+/// health check.
 const PATIENCE: std::ops::Range<Duration> = Duration::from_millis(400)..Duration::from_secs(30);
 
 fn hint(session: &Session) -> String {

@@ -51,7 +51,7 @@ impl Subscription {
         // The result can be ignored: the client was told why the subscription ended, or its connection is closed.
         match order {
             None => self.run_in_log_order(cursor).await,
-            // The box saves memory: without it, every subscription would reserve space for this large future.
+            // Box this large future, so that subscriptions without `--order` do not reserve memory for it.
             Some(hold) => Box::pin(self.run_ordered(cursor, hold)).await,
         };
     }
@@ -69,7 +69,7 @@ impl Subscription {
                 self.await_turn().await;
             }
             cursor.mark_unchanged();
-            // The box keeps the read out of the memory of an idle subscription.
+            // Box the read's future, so that it does not enlarge the future of an idle subscription.
             let page = match Box::pin(cursor.page(renderer, &self.deliveries.account)).await {
                 Ok(page) => page,
                 Err(ReadError::Fetch(FetchError::Incomplete)) => continue,
@@ -116,8 +116,8 @@ impl Subscription {
         let end = loop {
             match feed.next(&self.deliveries.account).await {
                 Ok(MemberNews::Jobs(lines, on_send)) => {
-                    // After a redelivery, mark the member's machine as suspect. If the machine has vanished, the member
-                    // would use up the attempts of its jobs.
+                    // After a redelivery, mark the member's machine as possibly dead. If the machine has vanished,
+                    // further deliveries to the member would only use up the jobs' attempts.
                     if let Some(address) = address.filter(|_| feed.has_redelivered()) {
                         self.clients.machines.suspect(address);
                     }
@@ -147,8 +147,8 @@ impl Subscription {
         let line = match end {
             MembershipEnd::NotLeader => ended(Ended::NotLeader),
             MembershipEnd::NoSuchGroup => ended(Ended::NoSuchGroup),
-            // The line is formatted here, because the enum `Ended` is exhaustive and cannot gain a variant. Only members
-            // that joined with `WORK` get this line.
+            // Format the line by hand, because the published enum `Ended` is exhaustive and cannot gain a variant for
+            // it. Only members that joined with `WORK` get this line.
             MembershipEnd::TimedOut => format!("ENDED {topic} timed_out\n").into_bytes(),
         };
         self.deliver(Some(line.into()), true).await
@@ -179,7 +179,7 @@ impl Subscription {
         let Some(after) = cursor.deleted_after().await else {
             return Some(());
         };
-        // `Reply` is exhaustive, so it has no variant for this line.
+        // Format the line by hand, because the published enum `Reply` is exhaustive and cannot gain a variant for it.
         let line = format!("DELETED {} {after}\n", self.key.0).into_bytes();
         self.deliver(Some(line.into()), false).await
     }
@@ -199,7 +199,7 @@ impl Subscription {
         let ReadError::Fetch(FetchError::OutOfRange { start, end }) = error else {
             return self.close(&error, place).await;
         };
-        // The next records are deleted. The client must choose a new start.
+        // The next records are deleted. Tell the client, which must then choose a new start.
         let reply = match self.key.1 {
             Form::Msg => Reply::OffsetOutOfRange { start, end },
             Form::Record => Reply::Ended {
@@ -241,7 +241,7 @@ impl Subscription {
         self.deliveries.send(delivery).await
     }
 
-    /// Returns whether there was a pause.
+    /// Pauses between two pages if many subscriptions are busy. Returns whether it paused.
     async fn pause(&self, counted_in: &mut Option<Instant>) -> bool {
         let pause = self.clients.pace.lock().after_page(counted_in, Instant::now());
         if let Some(pause) = pause {
@@ -250,7 +250,7 @@ impl Subscription {
         pause.is_some()
     }
 
-    /// See [`pace::AT_ONCE`].
+    /// Lets other tasks run, and limits how many busy subscriptions run before them. See [`pace::AT_ONCE`].
     async fn await_turn(&self) {
         let _turn = self.clients.turns.acquire().await;
         tokio::task::yield_now().await;

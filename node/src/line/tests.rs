@@ -89,7 +89,8 @@ async fn open_batches_take_from_the_memory_budget_and_can_finish_when_it_is_used
         connections.push((writer, reader));
     }
     let is_free = || clients.node.input().for_large_input(1).now_or_never().is_some();
-    // A task that has used up its turn would get no permit either.
+    // Yield before the check. A task that has used up Tokio's cooperative budget gets no permit even if one is free, so
+    // the assertion would pass wrongly.
     tokio::task::yield_now().await;
     assert!(!is_free());
 

@@ -1,7 +1,7 @@
-//! The table from the verb of a command line to its parser.
+//! Maps the verb of a command line to its parser.
 //!
-//! [`Command`] is released, and programs match it exhaustively. So each newer verb or option has a type of its own, and
-//! [`Request`] unites them for the node.
+//! [`Command`] is a released API that programs match exhaustively, so it cannot gain variants. Each newer verb or
+//! option has a type of its own, and [`Request`] combines them all for the node.
 
 use wiber_protocol::{
     line::{
@@ -21,7 +21,8 @@ pub(super) enum Request<'a> {
     ReadBefore(ReadCommand<'a>, u64),
     /// `SUBSCRIBE` with options that [`Command`] lacks, and whether `--deletions` is among them.
     Subscribe(KeySubscribeCommand<'a>, bool),
-    /// An invalid write is a request too, because its verb decides how the connection goes on.
+    /// A command that writes a job. A parse error is kept here too, because the verb decides whether the connection can
+    /// continue after the error.
     JobWrite(Result<JobWrite<'a>, PublishError>),
     Job(Box<JobRequest>),
     Jobs(Box<JobsCommand>),
@@ -33,7 +34,7 @@ pub(super) enum Request<'a> {
     Stop(StopCommand<'a>),
 }
 
-/// The result of one parser. `None` leaves the line to [`Command`].
+/// The result of one parser. `None` means that the line is left to the parser of [`Command`].
 type Parsed<T> = Option<Result<T, LineError>>;
 
 /// Parses a command line without its line end.
@@ -55,7 +56,8 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         "READ" => return command_or(line, read_before),
         "SUBSCRIBE" => return command_or(line, subscribe),
         verb if verb.eq_ignore_ascii_case("CANCEL") => return command_or(line, cancel),
-        // `Command` has all other verbs, and the errors for an unknown verb and for a line that is not UTF-8.
+        // Leave all other verbs to the parser of `Command`. It also reports an unknown verb, and a line that is not
+        // UTF-8.
         _ => None,
     };
     match parsed {
@@ -75,8 +77,8 @@ fn wrap<'a, T, Field: From<T>>(parsed: Parsed<T>, variant: fn(Field) -> Request<
     Some(parsed?.map(|command| variant(command.into())))
 }
 
-/// Parses a verb of [`Command`] that has gained options. `Command` goes first, because a topic or an id may look like
-/// one of those options.
+/// Parses a verb of [`Command`] that has gained options, which the parser `newer` understands. The parser of `Command`
+/// is tried first, because a topic or an id may look like one of the new options.
 fn command_or(line: &[u8], newer: fn(&[u8]) -> Parsed<Request<'_>>) -> Result<Request<'_>, CommandError> {
     match Command::parse(line) {
         Ok(command) => Ok(Request::Command(command)),

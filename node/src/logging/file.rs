@@ -24,7 +24,7 @@ pub(super) struct RotatingFile {
     max_bytes: u64,
     file: File,
     written_bytes: u64,
-    /// The size up to which the file has space.
+    /// The file size up to which disk space is already reserved.
     reserved_bytes: u64,
     /// Whether the last write has failed, so that the file may end inside a line.
     is_torn: bool,
@@ -102,7 +102,8 @@ fn append_to(path: &Path) -> io::Result<(File, u64)> {
     open().map_err(|e| at(path, "cannot open", &e))
 }
 
-/// Returns false if the disk is full, or cannot keep space for a file.
+/// Reserves disk space for `file` up to `size_bytes`. Returns false if the disk is full, or if it does not support
+/// reserving space.
 #[cfg(target_os = "linux")]
 fn reserve(file: &File, size_bytes: u64) -> bool {
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, size_bytes).is_ok()

@@ -154,7 +154,7 @@ fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
         for n in 0..total {
             tracing::info!(target: "node", n, "next");
         }
-        // Audit lines have room of their own, and their own count.
+        // Audit lines have their own space in the queue, and their own count of dropped lines.
         for n in 0..3 * MAX_QUEUED_LINES + 7 {
             tracing::info!(target: "audit", n, "next");
         }

@@ -36,7 +36,7 @@ use crate::{
 /// The node sends `PING` at this interval, and closes the connection after [`MAX_PINGS`] without an answer.
 const PING_INTERVAL: Duration = Duration::from_mins(2);
 const MAX_PINGS: u32 = 2;
-/// The time that a client has to read its last bytes.
+/// How long a client may take to read the remaining output when its connection closes.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Caller, greeted: &Greeted<'_>) {
@@ -69,7 +69,8 @@ pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Call
         }
         _ = write(outbox, &mut chunk, &mut output) => false,
         never = greeted.inform() => never,
-        // An error line would make some clients give up instead of connecting to another node.
+        // The node has fallen behind, so close the connection without an error line. An error line would make some
+        // clients give up instead of connecting to another node.
         () = port.node.standing.await_refusal() => true,
         ended = reader.read(&mut input, node) => {
             if let Err(violation) = ended {
@@ -88,14 +89,16 @@ pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Call
             output.write_all(&chunk).await?;
         }
         output.shutdown().await?;
-        // Closing a socket with unread data resets the connection, and the client could lose the error.
+        // Read and discard the remaining input. Closing a socket with unread data resets the connection, and the client
+        // could then lose the error line.
         tokio::io::copy(&mut input, &mut tokio::io::sink()).await
     };
     // An error or a timeout needs no handling, because the connection ends here.
     drop(timeout(CLOSE_TIMEOUT, closing).await);
 }
 
-/// Writes the outbox until the connection fails. If this is cancelled, `chunk` has the bytes that come next.
+/// Writes the contents of the outbox to the client until the connection fails. If this future is cancelled, `chunk`
+/// holds the unwritten rest of the current chunk.
 async fn write(outbox: &Outbox, chunk: &mut bytes::Bytes, output: &mut Output) -> io::Result<()> {
     loop {
         output.write_all_buf(chunk).await?;
@@ -111,7 +114,7 @@ struct Reader<'a> {
     outbox: &'a Outbox,
     listens: &'a Notify,
     caller: Caller,
-    /// Until the first operation, `ingress` has a session without any right.
+    /// Whether the client has logged in. Until its first operation, `ingress` has a session without any rights.
     has_logged_in: bool,
     options: Options,
     unanswered_pings: u32,
@@ -163,7 +166,8 @@ impl Reader<'_> {
             if received.is_empty() {
                 received = BytesMut::new();
             } else if received.len() >= READ_BYTES && large_input.is_none() {
-                // Log in first, so that an unauthenticated client cannot use up the permits.
+                // Log in before taking a permit for large input, so that an unauthenticated client cannot use up the
+                // permits.
                 Box::pin(self.log_in(Login::None)).await?;
                 let permit = node.input().for_large_input(node.max_message_bytes()).await;
                 large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
@@ -235,18 +239,19 @@ impl Reader<'_> {
         router.limit_backlog(self.outbox);
     }
 
-    /// Checks and confirms a message. Returns it if it must be published.
+    /// Checks a message, and sends the client an error or `+OK` where needed. Returns the message if it must be
+    /// published.
     fn allow<'a>(&self, message: Message<'a>) -> Result<Option<Allowed<'a>>, Violation> {
         let (Message { subject, reply, .. }, options) = (message, self.options);
         if message.header_bytes > 0 && !options.headers {
             return Err(Violation::Unknown);
         }
         let (allowed, is_valid) = (self.ingress.session().allow_message(message), is_subject(subject));
-        // Most messages get no answer, and need no lock here.
+        // Lock the router only if an answer may be needed. Most messages get no answer.
         if allowed.is_err() || !is_valid || options.verbose || options.pedantic {
             let mut router = self.client.hub.router.lock();
             if options.pedantic && subject.split('.').any(|part| matches!(part, "" | "*" | ">")) {
-                // As in `nats-server`, the message still goes on.
+                // Report the invalid subject, but still publish the message, as `nats-server` does.
                 self.outbox.push("-ERR 'Invalid Publish Subject'\r\n");
             }
             let refusal = allowed.err().map(|denied| match denied {
@@ -264,7 +269,7 @@ impl Reader<'_> {
     /// Passes a message to its subscribers and to `JetStream`.
     async fn publish(&mut self, message: &Allowed<'_>) {
         if let Some(answered) = self.ingress.routing_of(message.subject) {
-            // The sender is never used, only dropped.
+            // Ignore the result: the sender never sends, and signals the answer by being dropped.
             drop(answered.await);
         }
         let (router, id, options) = (&self.client.hub.router, self.client.id, self.options);
@@ -315,7 +320,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Opens the client's session. Only the first call does something.
+    /// Opens the client's session. Calls after the first one do nothing.
     async fn log_in(&mut self, login: Login) -> Result<(), Violation> {
         if !self.has_logged_in {
             let session = self
@@ -340,7 +345,7 @@ impl Reader<'_> {
     }
 }
 
-/// Returns whether the message only asks where it would go, as those of `nats trace` do.
+/// Returns whether the message only asks where it would be delivered, like the messages of `nats trace`.
 fn is_dry_run(message: &Message<'_>) -> bool {
     let header = |name| headers::value(&message.body[..message.header_bytes], name);
     message.header_bytes > 0

@@ -1,4 +1,4 @@
-//! What the dashboard does on the NATS port: list the clients, follow subjects, and make a request.
+//! The dashboard's operations on the NATS port: list the clients, follow subjects (a *tail*), and make a request.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -29,9 +29,10 @@ use super::{
 };
 
 const MAX_TAILS: usize = 16;
-/// A tail that gets this many messages between two requests pauses until the next one.
+/// Maximum number of messages that a tail (the dashboard's subscription) collects between two polls. At this limit, the
+/// tail pauses until the next poll.
 const TAIL_MESSAGES: u64 = 50;
-/// A tail ends about this long after its last request.
+/// A tail (the dashboard's subscription) ends about this long after it was last polled.
 const TAIL_LIFETIME: Duration = Duration::from_secs(10);
 const TAIL_TEXT_BYTES: usize = 400;
 const REPLY_TEXT_BYTES: usize = 64 << 10;
@@ -50,7 +51,7 @@ struct Listener {
     used_at: Instant,
 }
 
-/// The tails by session and pattern.
+/// The dashboard's subscriptions (tails), keyed by session and pattern.
 #[derive(Default)]
 pub(super) struct Tails(Mutex<BTreeMap<(u64, String), Listener>>);
 
@@ -66,7 +67,7 @@ fn pattern(text: &str) -> Result<Pattern, Refusal> {
     })
 }
 
-/// Takes the first message of what the router has written for a client.
+/// Parses and removes the first message from `output`, which holds the bytes that the router has written for a client.
 fn take_message(output: &mut &[u8], text_bytes: usize) -> Option<NatsMessage> {
     let (line, rest) = output.split_at(memchr::memchr(b'\n', output)? + 1);
     let mut fields = str::from_utf8(line).ok()?.split_ascii_whitespace();
@@ -175,7 +176,7 @@ impl Port {
         (all.len(), listed.collect())
     }
 
-    /// Returns the messages since the session's last request.
+    /// Returns the messages that matched the tail's pattern since the dashboard session last polled.
     pub(crate) fn tail(self: &Arc<Self>, tail: NatsTail, session: &Session) -> Result<NatsMessages, Refusal> {
         let refusal = |_| {
             (

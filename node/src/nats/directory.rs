@@ -9,7 +9,7 @@ use wiber_protocol::config::NodeEntry;
 
 use super::Port;
 
-/// What a node tells the others about itself.
+/// The description of itself that a node announces to the other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Presence {
@@ -33,7 +33,8 @@ impl Presence {
 }
 
 impl Port {
-    /// Keeps this node's presence and its directory up to date, until the engine stops.
+    /// Keeps two things up to date until the engine stops: the description that this node announces, and its list of
+    /// the other nodes' NATS addresses.
     pub(super) async fn keep_directory(&self) {
         let (node, hub, lame_duck) = (&self.node, &self.hub, &self.info.lame_duck);
         let (mut presences, mut fitness) = (hub.presences.subscribe(), node.standing.watch_unfit());
@@ -62,7 +63,8 @@ impl Port {
                 ))
             });
             let known: Directory = known.collect();
-            // Before the cluster has formed, `cluster.yaml` is all that is known.
+            // Update the directory only once the cluster has formed. Before that, keep the entries from `cluster.yaml`,
+            // because nothing else is known.
             if node.has_voters() {
                 hub.directory
                     .send_if_modified(|old| std::mem::replace(old, known) != *old);

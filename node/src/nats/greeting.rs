@@ -1,4 +1,4 @@
-//! The `INFO` lines of a client: the first one, and those about changes of the cluster.
+//! Builds the `INFO` lines for a client: the greeting, and later updates about changes of the cluster.
 
 use std::{io, net::SocketAddr, sync::Arc};
 
@@ -26,7 +26,7 @@ use crate::security::PortRequirements;
 /// The settings of a node's NATS side.
 #[derive(Clone, Default)]
 pub(crate) struct Info {
-    /// What `INFO` tells all clients.
+    /// The fields of `INFO` that are the same for all clients.
     pub(super) fields: Value,
     pub(super) own: Presence,
     /// The other nodes according to `cluster.yaml`.
@@ -39,7 +39,7 @@ pub(crate) struct Info {
     pub is_configured: bool,
     /// Cancelled when the node is about to stop. The port then accepts no more clients, and tells the connected ones.
     pub lame_duck: CancellationToken,
-    /// Cancelled just before the stop.
+    /// Cancelled just before the node stops, later than `lame_duck`.
     pub last_call: CancellationToken,
 }
 
@@ -55,7 +55,7 @@ impl Info {
             "server_name": node.id,
             "version": VERSION,
             "api_lvl": API_LEVEL,
-            // Some clients need this field.
+            // The Go version field of `nats-server`. Some clients require it.
             "go": "rust",
             "proto": 1,
             "host": node.spec().host,
@@ -87,14 +87,14 @@ pub(super) struct Greeted<'a> {
     pub client: Registered<'a>,
     pub address: SocketAddr,
     pub outbox: Arc<Outbox>,
-    /// Notified when the client has connected, if it wants to hear of changes.
+    /// Notified when the client has sent its `CONNECT`, if the client accepts further `INFO` lines about changes.
     pub listens: Notify,
     transport: Transport,
     info: Value,
 }
 
 impl Port {
-    /// Returns what `INFO` tells all clients now.
+    /// Returns the current fields of `INFO` that are the same for all clients.
     pub(super) fn fields(&self) -> Value {
         let mut fields = self.info.fields.clone();
         fields["max_payload"] = json!(self.node.session.max_message_bytes());
@@ -144,7 +144,7 @@ impl Port {
         info["connect_urls"] = self.connect_urls(transport);
         info["client_id"] = json!(id);
         info["client_ip"] = json!(address.ip().to_canonical());
-        // A WebSocket has its TLS from the start.
+        // Offer no TLS upgrade to a WebSocket client, because a WebSocket sets up TLS before `INFO`.
         info["tls_available"] = json!(requirements.offers_tls && !is_websocket);
         info["tls_required"] = json!(requirements.needs_tls && !is_websocket);
         info["auth_required"] = json!(requirements.needs_login);
@@ -162,7 +162,8 @@ impl Port {
 }
 
 impl Greeted<'_> {
-    /// Tells the client when the other nodes' addresses change, and when the lame duck mode begins. Never returns.
+    /// Sends the client a new `INFO` when the other nodes' addresses change, and when this node is about to stop (lame
+    /// duck mode). Never returns.
     pub(super) async fn inform<T>(&self) -> T {
         let port = self.port;
         let tell = |is_leaving: bool| {

@@ -27,7 +27,7 @@ use super::Hub;
 pub(super) struct JetStream {
     hub: Arc<Hub>,
     node: NatsNode,
-    /// The revision of the streams whose subjects the router knows.
+    /// The revision of the stream definitions with which the router's subjects were last updated.
     routed: Mutex<u64>,
     /// A permit for each waiting pull.
     pull_places: Arc<Semaphore>,
@@ -70,7 +70,7 @@ impl JetStream {
         jetstream
     }
 
-    /// Returns the plain form of a subject that names the cluster's domain.
+    /// If `subject` contains the cluster's `JetStream` domain, returns the subject without the domain.
     pub(super) fn without_domain(&self, subject: &str) -> Option<String> {
         let rest = subject
             .strip_prefix("$JS.")?
@@ -93,12 +93,12 @@ impl JetStream {
         }
     }
 
-    /// Waits until the cluster has had a stream.
+    /// Waits until the cluster has, or has ever had, a stream.
     pub(super) async fn await_streams(&self) {
         self.has_streams.cancelled().await;
     }
 
-    /// Answers a message or an acknowledgement. `body` is a buffer.
+    /// Answers a message or an acknowledgement. `body` is a reusable buffer for the answer's text.
     fn answer_publisher(&self, reply: &str, answer: Answer<'_>, body: &mut Vec<u8>) {
         body.clear();
         let written = match answer {

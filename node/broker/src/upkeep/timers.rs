@@ -1,9 +1,9 @@
-//! The leader's timers: it publishes delayed records when they are due, and moves the replicated clock while nobody
+//! The leader's timers. They publish delayed records when these are due, and advance the replicated clock while nobody
 //! publishes.
 //!
-//! The replicated clock moves only with log entries, and a new leader continues from the last one. So the leader also
-//! appends empty batches, called *ticks*, long before a timer is due. Otherwise, frequent restarts would delay the
-//! timer for ever.
+//! The replicated clock advances only with log entries, and a new leader continues from the last entry's time. So the
+//! leader also appends empty batches, called *ticks*, long before a timer is due. Otherwise, frequent restarts would
+//! delay the timer for ever.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -67,7 +67,8 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             match fire(&replica, &stamper, term).await {
                 Ok(true) => {}
                 Ok(false) => break,
-                // Cleaning has just moved a delayed record. The next period finds it in its new place.
+                // The record was not found because cleaning has just moved it. Stop for now; the next period finds the
+                // record in its new place.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                 Err(error) => {
                     tracing::error!(target: "storage", "cannot read a delayed record, next attempt in a second: {error}");
@@ -152,7 +153,8 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     Ok(is_applied && (has_more || due_ms.any(|due_ms| due_ms <= clock_ms)))
 }
 
-/// Like [`copies`], but leaves out the records whose log entries stay damaged, so that they hold up no other timer.
+/// Like [`copies`], but leaves out the records whose log entries remain damaged, so that they do not block the other
+/// timers.
 async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Record>> {
     let read = async |due: Vec<Origin>| {
         let reader = replica.live_reader();
@@ -178,8 +180,8 @@ fn has_jobs(state: &State) -> bool {
     state.topics.totals().open_jobs > 0 && !mutant::is_broken(Mutant::FullDiskStopsClock)
 }
 
-/// Returns whether any queue has open jobs and the disk reserve has enough space to process jobs. If so, the leader
-/// keeps writing ticks even on a full disk.
+/// Returns whether any queue has open jobs and the reserved disk space is enough to process jobs. If so, the leader
+/// keeps writing ticks (entries that advance the replicated clock) even on a full disk.
 fn works_off_queues(replica: &Replica) -> bool {
     replica.disk_space.budget(WritePurpose::Consuming) >= RECORD_BYTES && has_jobs(&replica.state.read())
 }
@@ -191,7 +193,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
         clock_ms >= (state.clock_ms + tick_ms).min(*due_ms)
     };
-    // Tick when dedup ids expire. Otherwise the first publish after a quiet time would have to drop them all at once.
+    // Write a tick (an entry that advances the replicated clock) when deduplication ids expire. Otherwise the first
+    // publish after a quiet time would have to drop all expired ids at once.
     let forgets_ids = state.is_format_2() && state.ids.window.due_ms().is_some_and(|ms| ms <= clock_ms);
     let frees_jobs = is_full
         && state.can_free_jobs(clock_ms)
@@ -203,7 +206,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         .in_order((Due::ClockMs(0), Origin::default()))
         .next()
     {
-        // On a full disk, do not tick for a record that is already due. It waits for disk space, not for the clock.
+        // On a full disk, write no tick for a record that is already due. That record waits for disk space, so
+        // advancing the clock would not help.
         Some((Due::ClockMs(ms), ..)) if is_full => purpose::of_releases(&state)
             .and(Some(ms))
             .filter(|ms| *ms > state.clock_ms),
@@ -240,8 +244,8 @@ fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Or
     let space = &replica.disk_space;
     let within = |max_bytes: u64| {
         let due = |bytes| due_records(&replica.state.read(), clock_ms, cluster_us, bytes);
-        // Cleaning cannot split an entry. So keep the entry below half of cleaning's smallest step, unless a single record is
-        // larger.
+        // Keep the log entry below half of the smallest step of cleaning, because cleaning cannot split an entry. A
+        // single record that is larger is still returned, alone.
         let (mut all, small) = (due(max_bytes), due(max_bytes.min(space.smallest_step() / 2)));
         all.truncate(1);
         if all.first() == small.first() { small } else { all }
@@ -274,9 +278,9 @@ pub(crate) fn due_records(
     let mut by_clock = between(Due::ClockMs(0), Due::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
-    // Split `BATCH_BYTES` evenly between two lists: the records due by the replicated clock, and those due by cluster
-    // time. The last record taken from a list may exceed that list's share. If the first list contributes a very large
-    // message, nothing is taken from the second.
+    // Split `BATCH_BYTES` evenly between two lists: the records that are due by the replicated clock, and those due by
+    // cluster time. The last record taken from a list may exceed that list's share. If the first list contributes a
+    // very large message, nothing is taken from the second list.
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {

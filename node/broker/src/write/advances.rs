@@ -17,10 +17,11 @@ use crate::rpc::link::Link;
 
 /// Maximum number of kept requests. Further requests are refused, so their deliveries need a separate commit.
 const MAX_KEPT: usize = 128;
-/// Only this many records of a batch are compared with the requests.
+/// Only this many records of a batch are compared with the waiting advance requests, to find the requests that they
+/// satisfy.
 const COMPARED_RECORDS: usize = 32;
-/// How long the leader remembers an expired request. During this time, the requesting node can still learn that the
-/// request was never appended.
+/// How long the leader remembers an expired advance request. During this time, the requesting node can still learn that
+/// its request was never appended.
 const REMEMBERED: Duration = Duration::from_secs(5);
 
 struct AdvanceRequest {
@@ -83,7 +84,7 @@ impl AdvanceRequests {
     }
 
     /// Removes and returns the requests that match a message in `records`, for the caller to append after `records`. If
-    /// several nodes wait for the same consumer, only the node whose turn it is gets its request appended.
+    /// several nodes wait for the same consumer, they take turns, and only the next node's request is returned.
     pub(super) fn take(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let mut due = Vec::new();

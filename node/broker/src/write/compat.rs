@@ -51,8 +51,9 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        // A new leader must first apply the existing log, which may contain a switch to a newer format. If it missed
-        // that switch, it would encode the records in an old format, which drops their senders.
+        // A new leader must first apply the existing log, which may contain a switch to a newer format. If the leader
+        // missed that switch, it would encode the records in an old format, which omits their senders (the names of
+        // their connections).
         let drops_senders = || {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())

@@ -11,9 +11,9 @@
 //! reserve of a fixed size is enough for every work queue. Each node reserves extra space for every message that waits
 //! in a work queue, and for the largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
 //!
-//! Workers can also write endlessly, by failing jobs, extending them or reconnecting. These writes must not use the
-//! space for cleaning, and their entries hold no live data. When a worker's write is refused, the queues are called
-//! "starved", and cleaning then deletes those entries, even if it expects to free little space.
+//! Workers can also write without limit, by failing jobs, extending them or reconnecting. These writes must not use the
+//! space that is reserved for cleaning. When such a write is refused, the queues count as *starved*. Cleaning then
+//! deletes the entries of those writes, which hold no live data, even if it expects to free little space.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -38,8 +38,8 @@ pub(crate) const RECORD_BYTES: u64 = 48;
 /// How long queues count as *starved* of disk space after a worker's write was refused. Workers retry within this time,
 /// so the state lasts as long as the refusals continue.
 const STARVED_TIME: Duration = Duration::from_secs(10);
-/// How long a disk counts as recently full. While workers drain the queues, a disk alternates between full and not
-/// full.
+/// How long a disk still counts as recently full after it was last full. This covers the time in which workers drain
+/// the queues, when a disk alternates between full and not full.
 const RECOVERY_TIME: Duration = Duration::from_mins(10);
 
 /// The purpose for which a write uses the reserved disk space. The variants go from least to most urgent. A write must
@@ -86,8 +86,9 @@ pub(crate) struct DiskSpace {
     pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The disk space that the log reserves so that workers can still finish queued jobs on a full disk.
     pub(crate) extra_bytes: AtomicU64,
-    /// The bytes of the log's reserve that are set aside for the next cut's snapshot. The index also reserves space for
-    /// a snapshot, but on a full disk that space lasts for only one cut.
+    /// The bytes of the log's reserve that are set aside for the snapshot that the next cut (deletion of the log's
+    /// start) writes. The index also reserves space for a snapshot, but on a full disk that space lasts for only one
+    /// cut.
     pub(crate) promised_bytes: AtomicU64,
     /// How many bytes later snapshots will need in addition to `promised_bytes`. Cleaning may borrow this space for
     /// copied records, because the following cut frees the space again.
@@ -109,7 +110,8 @@ pub(crate) struct DiskSpace {
     starved_at: Mutex<Option<Instant>>,
     /// The last time at which this node or its followers had a full disk.
     full_at: Mutex<Option<Instant>>,
-    /// True if the queues were starved, and cleaning could not help because the disk had no space for even one step.
+    /// True if a worker's write was refused for lack of space, and cleaning could not help because the disk had no
+    /// space for even one step of copying.
     pub(crate) cannot_clean: AtomicBool,
 }
 
@@ -142,8 +144,8 @@ impl DiskSpace {
     pub(crate) fn budget(&self, purpose: WritePurpose) -> u64 {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
-        // Keep enough space for one whole step of cleaning. A step whose cut falls in the middle of a log file frees no
-        // disk space, and there must still be space for the step after it.
+        // Keep enough space for one whole step of cleaning. A step that ends in the middle of a log file frees no disk
+        // space, and there must still be space for the next step.
         let step_bytes = reserved.step_bytes + self.growth_bytes.load(Relaxed);
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
@@ -219,7 +221,8 @@ impl DiskSpace {
     }
 
     /// Returns whether this follower agrees to replace its log with a snapshot from `leader`, using its reserved space.
-    /// The follower then lacks its records for a while, so it refuses if the log is too small to free much space.
+    /// The follower refuses if its log is too small to free much space, because after the replacement it lacks its
+    /// records for a while.
     pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
     }

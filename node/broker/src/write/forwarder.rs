@@ -59,7 +59,8 @@ impl Forwarder {
                 },
             };
             let (leader, member, term) = (first.leader, first.member, first.submission.term);
-            // Submissions that arrive during this wait are still added to the batch.
+            // Wait for a free in-flight slot before building the batch, so that submissions that arrive during the wait
+            // still get into the batch.
             let Some(mut slot) = self.slot(&mut slots, term, 1).await else {
                 first.submission.finish(PublishResult::NotLeader);
                 continue;
@@ -95,7 +96,7 @@ impl Forwarder {
                 slot.merge(further);
             }
             let link = self.links.to(&member);
-            // A node that has just started may not be connected to the leader yet.
+            // Wait briefly for the connection to the leader, which a node that has just started may not have yet.
             let mut presence = link.presence();
             let known = presence.wait_for(|presence| *presence != Presence::Unknown);
             drop(tokio::time::timeout(self.timings.forward_connect, known).await);

@@ -117,15 +117,16 @@ impl LogFormat {
         format
     }
 
-    /// Returns `(format, reason)` for the lowest log format that the cluster needs even if no request asks for a newer
-    /// one.
+    /// Returns `(format, reason)` for the lowest log format that the cluster needs in any case, whatever its clients
+    /// request.
     pub(crate) fn standing_demand(&self) -> (u32, Cause) {
         if self.is_new()
             && let format @ 2.. = self.founding_format()
         {
             (format, Cause::Founding)
         } else {
-            // Non-default limits in `cluster.yaml` take effect only from format 2 on.
+            // Require format 2 if `cluster.yaml` sets limits other than the defaults, because format 1 cannot apply
+            // them.
             let has_limits = self.configured() != ClusterLimits::default();
             (if has_limits { 2 } else { 1 }, Cause::Limits)
         }
@@ -146,8 +147,8 @@ impl LogFormat {
         })
     }
 
-    /// Returns the newest format if the cluster could switch to it now: the log is older, and every member reads that
-    /// format.
+    /// Returns the newest log format if the cluster could switch to it now. That is the case if the log has an older
+    /// format and every member can read the newest one.
     pub(crate) fn open_switch(&self) -> Option<u32> {
         Some(NEWEST_LOG_FORMAT)
             .filter(|newest| self.current() < *newest && !self.is_new() && self.obstacle(*newest).is_none())
@@ -177,7 +178,8 @@ impl LogFormat {
 
     /// Returns why the node `id` must not become a member.
     pub(crate) fn join_refusal(&self, id: RaftId, name: &str) -> Option<String> {
-        // Take the format from the log files, because their version rises before the state has applied the switch.
+        // Take the format from the log files rather than from the state, because the files' version rises before the
+        // state has applied the switch.
         let format = self.log.version();
         let max = self.local.peer_formats.of(id).unwrap_or(MaxFormat::of_frames(1));
         Some(match BlockingMember::of(name, Some(max), format)? {
@@ -202,8 +204,8 @@ impl LogFormat {
             if self.obstacle(format).is_some() {
                 return Switch::Blocked;
             }
-            // A new cluster switches directly to the log format with which it was founded. The periodic task normally
-            // does that, but a request that needs a lower format may arrive first.
+            // Switch a new cluster directly to the log format with which it was founded, even if this request needs
+            // only a lower format. The periodic task normally makes that switch, but a request may arrive first.
             let (format, cause) = match self.standing_demand() {
                 (first, Cause::Founding) if first > format => (first, &Cause::Founding),
                 _ => (format, cause),

@@ -1,8 +1,9 @@
-//! Decides which records a full disk accepts. Only a record that has a [`WritePurpose`] may use the reserve.
+//! Decides which records a full disk accepts. Only a record that has a [`WritePurpose`] may use the reserved disk
+//! space.
 //!
-//! A record has a purpose if it deletes something, removes a user, or helps to work off a *queue*. Here that means any topic that
-//! deletes records once its consumers are done with them. The `match` expressions list every operation, so a new
-//! operation does not compile until its purpose is decided.
+//! A record has a purpose if it deletes something, removes a user, or helps to drain a *queue*. In this file, a queue
+//! is any topic that deletes records once its consumers are done with them. The `match` expressions list every
+//! operation, so a new operation does not compile until its purpose is decided.
 
 use wiber_protocol::{
     group_op::GroupAction,
@@ -80,7 +81,7 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurp
             GroupAction::Ack { .. } => in_queue(topic, Consuming),
             GroupAction::Seek { .. } => in_queue(topic, Retrying),
             GroupAction::DeadLetter { .. } => unreachable!("a dead letter is a command of its own"),
-            // These actions exist only in old log formats, which have no queues.
+            // These actions may not use the reserve, because they exist only in old log formats, which have no queues.
             GroupAction::Create { .. }
             | GroupAction::Configure { .. }
             | GroupAction::Deliver { .. }
@@ -131,8 +132,8 @@ pub(crate) fn of_releases(state: &State) -> Option<WritePurpose> {
 pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option<WritePurpose> {
     let is_queue = state.deletes_consumed(topic);
     let purpose = match action {
-        // Accept a `Leave` on a full disk even if the topic is not a queue. That costs little space, because each
-        // holder leaves only once.
+        // Accept a `Leave` on a full disk even if the topic is not a queue. That costs little space, because each group
+        // member or pull leaves only once.
         WorkAction::Leave { .. } => return Some(Expiry),
         // Allow declaring a new queue: a worker must declare the queues of its follow-up jobs before it can finish.
         WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {

@@ -1,11 +1,12 @@
-//! Lets a job end even if a full disk has no room for the job's result.
+//! Lets a job end even if a full disk has no space for the job's result.
 //!
-//! A result can be larger than its job. A worker sends the result either as a note after the acknowledgement, or as a
-//! message to `results.<queue>` in a finish. If the result does not fit, the leader stores a tombstone instead, with the
-//! cause in a header. It does not store an empty value, because older clients would mistake that for the result.
+//! A result can be larger than its job. A worker sends the result with the acknowledgement, either as a note (a record
+//! of a hidden topic) or as a message to `results.<queue>`. If the result does not fit, the leader stores a tombstone
+//! instead, with the cause in a header. It does not store an empty value, because older clients would mistake that for
+//! the result.
 //!
-//! A result is *awaited* if a parent job needs it. An awaited result is dropped only as a last resort: it may stay in the
-//! reserve, other results are dropped first, and it waits for space until the ended jobs have been removed.
+//! A result is *awaited* if a parent job needs it. An awaited result is dropped only as a last resort: it may stay in
+//! the reserve, other results are dropped first, and it waits for space until the ended jobs have been removed.
 
 use std::time::Duration;
 
@@ -30,10 +31,10 @@ const SMALL_BYTES: usize = 256;
 /// How long a node with a full disk refuses job results, in the hope that cleaning frees space. After this time, it
 /// stores a tombstone in place of each result.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Like `PATIENCE`, for an awaited result. It is longer, because ended jobs are kept for ten seconds on a full disk, and
-/// cleaning must then free their space.
+/// Like `PATIENCE`, for a result that a parent job awaits. This time is longer, because ended jobs are kept for ten
+/// seconds on a full disk, and only then can cleaning free their space.
 const PATIENCE_OF_PARENTS: Duration = Duration::from_secs(20);
-/// A shortage of space counts as over when no awaited result has lacked space for this long.
+/// A shortage of disk space counts as over when, for this long, every result that a parent job awaits has fitted.
 const END_OF_SHORTAGE: Duration = Duration::from_secs(30);
 /// If no large result arrives for this long, the `PATIENCE` timer starts again with the next one.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
@@ -41,7 +42,8 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
 const CAUSE: &str = "the disk was full";
 
-/// Returns whether `first` is the acknowledgement that begins a finish.
+/// Returns whether `first` is the acknowledgement that begins a finish (an acknowledgement and further messages in one
+/// commit).
 pub(super) fn is_finish(first: &Record) -> bool {
     matches!(Command::of(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
 }
@@ -104,8 +106,8 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
 pub(super) struct Results {
     /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
     waiting: Option<(Instant, Instant)>,
-    /// Like `waiting`, for awaited results. A single result that fits does not reset these times. Otherwise the queue would
-    /// stall again each time that cleaning frees a little space.
+    /// Like `waiting`, for the results that parent jobs await. A single result that fits does not reset these times.
+    /// Otherwise the queue would stall again each time that cleaning frees a little space.
     shortage: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
@@ -158,7 +160,8 @@ impl Results {
                         space.budget(WritePurpose::LargeResult),
                     );
                     let is_dropped = if is_awaited {
-                        // Results that cleaning cannot free must leave room for the steps and dead letters of the parents.
+                        // If cleaning will not be able to free this result (`stays`), require extra space. The parent
+                        // jobs still need space for their steps and dead letters.
                         let lacks_room =
                             budget < needed_bytes + bytes + u64::from(stays) * space.smallest_step();
                         if lacks_room && self.note_shortage() < PATIENCE_OF_PARENTS {

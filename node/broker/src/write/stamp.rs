@@ -121,7 +121,8 @@ impl Stamper {
         }
     }
 
-    /// Creates the first record of a finish. The job's results must follow it as an atomic batch.
+    /// Creates the acknowledgement record that begins a finish (an acknowledgement and further messages in one commit).
+    /// The job's results must follow this record in the same atomic batch.
     pub fn finish(&self, key: &Key, receipt: Receipt) -> Record {
         let mut record = self.work_op(
             key,

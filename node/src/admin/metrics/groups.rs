@@ -56,7 +56,7 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     }
 }
 
-/// `jobs_of` returns the counts of a group, and whether it is paused.
+/// Renders the job counts of each group. `jobs_of` returns the counts of a group, and whether the group is paused.
 pub(crate) fn render_jobs(
     page: &mut Page,
     status: &NodeStatus,
@@ -103,7 +103,8 @@ pub(crate) fn render_jobs(
     }
 }
 
-/// Renders the two parts of a group's lag that need no worker.
+/// Renders the two parts of a queue's lag that more workers would not reduce: sleeping jobs, and jobs that wait for the
+/// key of a sleeping job.
 pub(crate) fn render_sleepers(page: &mut Page, status: &NodeStatus, findings: &Findings) {
     let metrics = [
         (
@@ -124,7 +125,7 @@ pub(crate) fn render_sleepers(page: &mut Page, status: &NodeStatus, findings: &F
     }
 }
 
-/// Adds the named groups in trouble to those that the status lists.
+/// Adds the groups in `troubles` to the groups that `status` lists.
 pub(crate) fn add_troubled(status: &mut NodeStatus, troubles: &[Troubled]) {
     let mut listed: BTreeSet<_> = status
         .groups
@@ -142,7 +143,8 @@ pub(crate) fn add_troubled(status: &mut NodeStatus, troubles: &[Troubled]) {
     status.groups.extend(added);
 }
 
-/// Only a leader reports troubles: it alone knows the members, and a node that is cut off sees every group stand still.
+/// Renders the metrics of groups that have problems. Only a leader with a majority reports problems: only the leader
+/// knows the groups' members, and to a node that is cut off, every group looks stalled.
 pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[Troubled]) {
     let leads = status.role == Role::Leader && status.majority_lost_ms().is_none();
     let troubles = if leads { troubles } else { &[] };

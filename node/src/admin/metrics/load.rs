@@ -1,4 +1,4 @@
-//! The metrics that show whether one client holds up the others: pauses, and output that waits.
+//! The metrics that show whether one client delays the others: pauses, and output that waits to be sent.
 
 use std::sync::atomic::Ordering::Relaxed;
 

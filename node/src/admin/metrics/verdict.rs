@@ -1,4 +1,4 @@
-//! The cluster's verdict as metrics, judged from this node's status alone.
+//! The metrics that summarise the cluster's health, judged from this node's status alone.
 
 use wiber_protocol::status::{MemberList, NodeStatus, Outlook, Quorum, Trouble};
 use wiber_telemetry::metrics::Page;

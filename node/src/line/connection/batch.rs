@@ -1,9 +1,8 @@
-//! Collects the parts of a `BATCH`. Nothing is submitted before the last part has arrived. Then all parts go into one
-//! submission, which is never split between log entries. Batches that arrive together share a submission.
+//! Collects the parts (messages) of a `BATCH`. Nothing is submitted before the last part has arrived. Then all parts go
+//! into one submission, which is never split between log entries. Batches that arrive together share a submission.
 //!
-//! A batch that grows large needs the same permit as a large message, with the same timeout. The connection holds one
-//! permit for the whole batch and meanwhile waits only for its client, so connections cannot wait for each other in a
-//! circle.
+//! A batch that grows large needs the same memory permit as a large message, with the same timeout. The connection
+//! holds one permit for the whole batch and meanwhile waits only for its client, so connections cannot deadlock.
 
 use wiber_broker::{Finish, JobResult, Message, Session, StepWrite};
 use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
@@ -24,14 +23,16 @@ pub(super) type Part = Result<Message, Vec<u8>>;
 #[derive(Default)]
 pub(super) struct OpenBatch {
     count: usize,
-    /// Whether the responder has the answer to the `BATCH` line.
+    /// Whether the answer to the `BATCH` line has already been passed to the responder.
     is_announced: bool,
-    /// The acknowledgement that the batch finishes, or the answer line that refuses it.
+    /// The job's acknowledgement that is committed together with this batch, or the answer line that refuses the
+    /// acknowledgement.
     finish: Option<Result<Finish, Vec<u8>>>,
-    /// The `STEP` that the parts belong to, or the line that answers it. The parts then get no answers of their own.
+    /// The `STEP` command that this batch's messages belong to, or the line that already answers that command. If this
+    /// is set, the messages get no answers of their own.
     step: Option<Result<Box<StepWrite>, Vec<u8>>>,
     parts: Vec<Part>,
-    /// At most [`InputLimits::batch_bytes`]. A part that does not fit is refused.
+    /// The total size of the parts so far, at most [`InputLimits::batch_bytes`]. A part that does not fit is refused.
     content_bytes: usize,
     pub(super) memory_bytes: usize,
 }
@@ -56,7 +57,8 @@ impl OpenBatch {
         self.parts.len() == self.count
     }
 
-    /// Refuses the parts that need `format` if the cluster lacks it, and all parts if this node cannot find that out.
+    /// Refuses the parts that need the log format `format` if the cluster cannot use that format. If this node cannot
+    /// find out whether the cluster can, refuses all parts.
     async fn check_format(&mut self, format: u32, session: &Session) {
         let (refusal, is_for_all) = match session.lacks_format(format).await {
             Ok(false) => return,
@@ -89,7 +91,8 @@ impl Reader<'_> {
         });
     }
 
-    /// Takes a `STEP` that has its value, or the line that answers it. `count` messages follow.
+    /// Begins collecting the `count` messages that follow a `STEP`. `step` is the command with its value, or the line
+    /// that already answers the command.
     pub(super) async fn open_step(
         &mut self,
         step: Result<Box<StepWrite>, Vec<u8>>,
@@ -161,7 +164,8 @@ impl Reader<'_> {
         let Some(batch) = &mut self.batch else {
             return Some(());
         };
-        // A client that does not read its answers must not keep the permit.
+        // Release the memory permit before answering. Answering can block, and a client that does not read its answers
+        // must not keep the permit.
         self.large_input = None;
         if let Some(step) = batch.step.take() {
             return Box::pin(self.close_step(step)).await;

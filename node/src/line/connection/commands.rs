@@ -20,7 +20,8 @@ use crate::line::{
     verbs::{self, Request},
 };
 
-/// A longer command waits until the earlier ones are answered, so that the responder's queue holds only one such line.
+/// A command longer than this many bytes waits until the earlier commands are answered, so that the responder's queue
+/// holds only one such long line.
 const LONG_COMMAND_BYTES: usize = 4 << 10;
 
 /// What the connection does after a command.
@@ -51,7 +52,8 @@ impl Reader<'_> {
             Ok(Request::Command(command @ Command::Publish(_))) => (command, false),
             Err(CommandError::Publish(wrong)) => return self.refuse_message(wrong, lines).await,
             Ok(Request::JobWrite(write)) => return Box::pin(self.write_job(write, &text, lines)).await,
-            // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
+            // Any other command inside a batch is an error that ends the connection. The end of the batch is now
+            // unknown, and its remaining parts must not be stored as separate messages.
             _ if self.batch.is_some() => return self.give_up(LineError::NOT_IN_BATCH).await,
             Err(CommandError::Batch(error)) => return self.give_up(error).await,
             Err(CommandError::Line(error)) => {
@@ -95,7 +97,7 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Expects the body of a message, or skips it if the message is refused.
+    /// Prepares to read the body of a message. If the message is refused, its body is skipped instead.
     pub(super) async fn begin_message(
         &mut self,
         checked: Result<Message, WriteError>,
@@ -131,7 +133,8 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Notes the effect of the last command. If the command is still in the writer, its effect belongs to the next reply.
+    /// Records the pending effect of the last command, so that later writes wait for it. If the command is still in the
+    /// writer, the effect is attached to the next reply.
     pub(super) fn note_effect(&mut self, effect: Option<PendingEffect>) {
         if let Some(effect) = effect {
             self.order
@@ -139,7 +142,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Passes a request that does not use the writer to the responder, and notes which writes must wait for it.
+    /// Passes a request that does not use the writer to the responder, and records which later writes must wait for the
+    /// request.
     async fn pass_on(&mut self, request: Request<'_>, text: &[u8]) -> Option<()> {
         let keeps_little = matches!(request, Request::Receipt(_) | Request::Stop(_));
         if text.len() > LONG_COMMAND_BYTES && !keeps_little {
@@ -230,7 +234,8 @@ impl Reader<'_> {
                 group,
                 request,
             }) => match request {
-                // The messages of a refused finish must not be stored one by one.
+                // Open the batch even if the `Finish` is refused. Otherwise the messages that follow it would be stored
+                // as separate publishes.
                 WorkRequest::Finish { receipt, count } => {
                     let finish = self.writer.finish((topic, group), receipt).await;
                     self.open_batch(count, Some(finish.map_err(refusals::write)));
@@ -252,10 +257,11 @@ impl Reader<'_> {
         }
     }
 
-    /// Submits a pull right behind the writes before it, so that a worker's answer and its next pull share a commit.
+    /// Submits a pull directly after the preceding writes, so that a worker's answer and its next pull share a commit.
     async fn pull_at_once(&mut self, key: Key, (max, wait_ms): (u64, u64), text: &[u8]) -> Option<()> {
         self.submit().await?;
-        // A client that does not read its answers must not hold jobs.
+        // Begin the pull early only if the responder's queue is almost empty. Otherwise a client that does not read its
+        // answers could hold jobs.
         let is_next = self.replies.capacity() + 1 >= PENDING_REPLIES;
         let begun = if is_next {
             self.session.begin_pull(&key, max).await

@@ -1,4 +1,5 @@
-//! Takes the commands that write single jobs. They are ordered and batched like the released commands that they extend.
+//! Handles the commands that write single jobs. Each is ordered and batched like the older command (a variant of
+//! `Command`) that it extends.
 
 use wiber_broker::Finish;
 use wiber_protocol::{
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::line::{order::PendingEffect, refusals, responder::PendingReply};
 
-/// Returns the released command whose ordering rules on a connection also apply to `write`.
+/// Returns the older command whose ordering rules on a connection also apply to `write`.
 fn counterpart<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
     let work = |topic, request| {
         Command::Work(WorkCommand {
@@ -84,7 +85,8 @@ impl Reader<'_> {
             Err(wrong) if has_verb("FAIL") => {
                 return more(self.reply(PendingReply::Line(error_line(wrong.error))).await);
             }
-            // Messages may follow a `DONE` or a `STEP`, and they must not be stored one by one.
+            // End the connection after any other invalid write. Messages may follow a `DONE` or a `STEP`, and they must
+            // not be stored as separate publishes.
             Err(wrong) => return Box::pin(self.give_up(wrong.error)).await,
             Ok(write) => write,
         };
@@ -150,7 +152,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes a `DONE` that has its result, or the line that refuses it. `with` is the number of the messages that follow.
+    /// Handles a `DONE` whose result has arrived, or the line that refuses the `DONE`. `with` is the number of messages
+    /// that follow the command.
     pub(super) async fn take_done(
         &mut self,
         finish: Result<Finish, Vec<u8>>,

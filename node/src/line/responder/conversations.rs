@@ -32,7 +32,8 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Answers with `error`. A refusal begins with `code`, and a failed read names `subject`.
+    /// Writes the answer for `error`. A refusal's answer begins with `code`, and a failed read's answer names
+    /// `subject`.
     pub(super) fn refuse_storing(&mut self, error: NotStored, code: &str, subject: &str) {
         match error {
             NotStored::Read(error) => self.refuse_read(&error, subject),
@@ -63,7 +64,8 @@ impl Responder<'_> {
     }
 }
 
-/// Sends each changed page. If this node cannot list any more, the connection ends, so that the client tries another node.
+/// Sends the page of conversations each time that it changes. If this node can no longer list the conversations, the
+/// connection ends, so that the client tries another node.
 async fn send_changes(mut watch: ConversationWatch, subscription: Subscription) {
     loop {
         let page = match watch.changed().await {

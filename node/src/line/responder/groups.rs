@@ -1,4 +1,4 @@
-//! Answers the commands for consumer groups that are not submitted like publishes.
+//! Answers those commands for consumer groups that the responder carries out, rather than the connection's writer.
 
 use std::{pin::pin, time::Duration};
 
@@ -88,7 +88,7 @@ impl Responder<'_> {
         self.await_member_changes().await
     }
 
-    /// Answers `STOP` after its commit, so that the client may stop this node next.
+    /// Answers `STOP`, but only once it is committed, so that the client can safely stop this node after the answer.
     pub(super) async fn stop(
         &mut self,
         key: &Key,
@@ -115,7 +115,7 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Answers `PING`, which is also a sign of life of this connection's members.
+    /// Answers `PING`, and records that the group members on this connection are alive.
     pub(super) fn ping(&mut self) {
         let memberships = self
             .subscriptions
@@ -125,7 +125,8 @@ impl Responder<'_> {
         Reply::Pong.write(&mut self.out);
     }
 
-    /// Answers `HOLD` or `TAKEN`. `change` returns whether the node holds the member's records.
+    /// Answers `HOLD` or `TAKEN`. `change` applies the command to the membership, and returns whether the node extends
+    /// the deadlines of the member's records.
     pub(super) fn hold(&mut self, key: &Key, change: impl FnOnce(&mut Membership) -> bool) {
         match self.membership(&key.topic, &key.name) {
             Ok(found) => {
@@ -165,7 +166,7 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Answers `PULL`. The wait also ends with the client's input, because the client may be gone.
+    /// Answers `PULL`. The wait for jobs also ends when the client closes its input, because the client may be gone.
     async fn pull(
         &mut self,
         (key, max, begun): (&Key, u64, Option<BegunPull>),
@@ -186,8 +187,8 @@ impl Responder<'_> {
         };
         let shares_commit = begun.is_some();
         let mut jobs = pin!(maybe_done(self.session.pull(key, max, begun, give_up)));
-        // Reading a job takes one turn of the scheduler. Hold back the previous answer for that turn, so that the answer and
-        // the job go out in one write.
+        // Reading a job takes one yield to the scheduler. Delay the previous answer by that one yield, so that the
+        // answer and the job go out in one write.
         if shares_commit && jobs.as_mut().now_or_never().is_none() {
             tokio::task::yield_now().await;
         }

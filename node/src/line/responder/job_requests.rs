@@ -1,4 +1,4 @@
-//! Answers the requests about single jobs, and pushes the ends of the jobs that the client waits for.
+//! Answers the requests about single jobs, and notifies the client when a job that it waits for has ended.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::line::{
     refusals,
 };
 
-/// The waits count as one subscription of their connection, under a name that no topic has.
+/// The subscription name under which a connection's waits for jobs run. All waits count as one subscription, and no
+/// topic can have this name.
 const WAITS: &str = "ends of jobs";
 
 impl Responder<'_> {
@@ -40,7 +41,7 @@ impl Responder<'_> {
                     );
                     Reply::Refused { text }.write(&mut self.out);
                 }
-                // None of these refusals names the queue.
+                // An empty queue name is enough here, because none of these refusals names the queue.
                 Err(refusal) => refusals::group(refusal, &Key::queue(""), self.session, &mut self.out),
             },
             JobRequest::Unwait { tag } => {

@@ -1,4 +1,4 @@
-//! Answers the commands for queues, and for what people do with jobs.
+//! Answers the commands that manage queues and their jobs.
 
 use std::time::Duration;
 

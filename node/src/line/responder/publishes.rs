@@ -100,8 +100,9 @@ impl Responder<'_> {
         }
     }
 
-    /// Answers a step and its messages with one line. If the id of a message has refused the step, and the refusal
-    /// does not identify that message, the line ends with the message's position.
+    /// Answers a step and its messages with one line. If the step was refused because of one message's id, the client
+    /// must learn which message. So unless the refusal already identifies that message, the line ends with the
+    /// message's position.
     fn answer_step(
         &mut self,
         queue: &str,
@@ -109,7 +110,8 @@ impl Responder<'_> {
         messages: &[CommittedRecord<'_>],
         forwarded: bool,
     ) {
-        // Unless the step was refused for another reason, the cause is the first message with a refusal of its own.
+        // Find the first message that has a refusal of its own. That message caused the step's refusal, unless the step
+        // was refused for another reason.
         let cause = messages.iter().position(|(_, of_message)| is_cause(*of_message));
         let position = match (outcome, cause) {
             (PublishOutcome::Published { .. }, _) => {
@@ -177,7 +179,8 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        // A job with `--sole` counts as a publish, but can get these job-specific refusals.
+        // Also answer a publish with `--sole` like an enqueue if it got a job-specific refusal. Such a job counts as a
+        // plain publish otherwise.
         let is_sole_refused = request == Some(&Request::Publish)
             && matches!(outcome, PublishOutcome::NoSuchGroup | PublishOutcome::Job(_));
         if (request == Some(&Request::Enqueue) || is_sole_refused) && self.answer_enqueue(topic, id, outcome)
@@ -230,7 +233,7 @@ impl Responder<'_> {
             PublishOutcome::GroupChanged | PublishOutcome::NoSuchGroup | PublishOutcome::OutOfGroupRange => {
                 match request {
                     Some(Request::Group(op)) => group_reply(topic, op, outcome),
-                    // These outcomes occur only for changes of a group.
+                    // Unexpected: these outcomes occur only for changes of a group. Report the result as unknown.
                     _ => Reply::TimeoutWaitingCommit,
                 }
             }
@@ -240,7 +243,8 @@ impl Responder<'_> {
             PublishOutcome::Work(_) if let Some(Request::Group(op)) = request => {
                 return refusals::group_change(outcome, (topic, &op.group), self.session, &mut self.out);
             }
-            // Only other kinds of records have these outcomes. A sweep that is still going is stuck.
+            // Report the result as unknown. `Sweeping` here means that a long deletion is stuck, and the other outcomes
+            // belong to other kinds of records.
             PublishOutcome::Stream(_)
             | PublishOutcome::Sweeping { .. }
             | PublishOutcome::Schedule(_)
@@ -270,7 +274,7 @@ impl Responder<'_> {
         }
     }
 
-    /// Answers a `BATCH` line, if the first of `heads` begins with the record `at`.
+    /// Writes the answer to a `BATCH` line, if the first batch in `heads` begins at the record index `at`.
     fn answer_head(&mut self, heads: &mut &[BatchStart], at: usize) {
         if let [(first, count), later @ ..] = *heads
             && *first == at
@@ -290,7 +294,7 @@ fn is_cause(outcome: PublishOutcome) -> bool {
     )
 }
 
-/// Returns the answer to a change of a topic that is in effect.
+/// Returns the answer to a successful change of a topic.
 fn topic_reply<'a>(topic: &'a str, request: Option<&'a Request>, removed: u64) -> Reply<'a> {
     match request {
         Some(Request::CreateTopic) => Reply::TopicCreated { topic },
@@ -298,7 +302,7 @@ fn topic_reply<'a>(topic: &'a str, request: Option<&'a Request>, removed: u64) -
         Some(Request::PurgeTopic) => Reply::TopicPurged { topic, removed },
         Some(Request::DeleteTopic) => Reply::TopicDeleted { topic, removed },
         Some(Request::Cancel(id)) => Reply::Cancelled { id },
-        // Other requests never have this outcome.
+        // Unexpected: the other requests never have the outcome of a changed topic.
         None
         | Some(
             Request::Publish

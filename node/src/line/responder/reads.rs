@@ -42,7 +42,8 @@ impl Responder<'_> {
                 next_offset: end.next_offset,
             }
             .write(out),
-            // Like a line that cannot be parsed, a forbidden topic is refused in plain text.
+            // Refuse a forbidden topic in plain text even if the client asked for JSON, as is done for a line that
+            // cannot be parsed.
             Err(ReadError::Access(AccessError::Forbidden(error @ Forbidden::Topic { .. }))) => {
                 refusals::access(error, out);
             }
@@ -85,7 +86,7 @@ impl Responder<'_> {
         }
     }
 
-    /// Writes the lines of a listing, and then `end` with their number.
+    /// Writes the lines of a listing, and then the final line that `end` builds from their number.
     pub(super) async fn list<T>(
         &mut self,
         listing: impl Future<Output = Result<Vec<T>, AccessError>>,

@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(lag.check(now, "t", 4_097).as_deref(), Some(&b"LAG t 4097\n"[..]));
     }
 
-    /// Regression test: a lag of 0 was checked again before every page, instead of once a second.
+    /// A lag of 0 must also be checked only once a second, not before every page.
     #[test]
     fn the_lag_is_checked_once_a_second_whatever_it_was() {
         let now = Instant::now();

@@ -218,7 +218,7 @@ mod tests {
         buffer.push(0, origin, line);
     }
 
-    /// Regression test: each order buffer had a memory limit, but all buffers together had none.
+    /// The memory limit must apply to all order buffers together, not only to each buffer.
     #[test]
     fn a_buffer_releases_its_earliest_line_early_when_all_buffers_exceed_their_limit() {
         let order_memory = OrderMemory::new(3 * (LINE_BYTES + OVERHEAD_BYTES));

@@ -1,5 +1,6 @@
-//! With many busy subscriptions, each pauses between two pages. Meanwhile more records arrive and share a page, which saves
-//! processor time. Idle subscriptions do not count. Reads no clock.
+//! Paces busy subscriptions. When many subscriptions are busy, each pauses between two pages. Meanwhile more records
+//! arrive and share a page, which saves processor time. Idle subscriptions are not counted. The caller passes in the
+//! current time.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use tokio::time::Instant;
 /// tasks, and each task would otherwise wait for all subscriptions.
 pub(in crate::line) const AT_ONCE: usize = 64;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
-/// A shorter pause is skipped.
+/// The shortest pause between two pages. A computed pause below this is skipped.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(10);
-/// A subscription is busy if it has sent a page in this period or the one before.
+/// The period for counting busy subscriptions. A subscription is busy if it has sent a page in the current period or
+/// the previous one.
 const PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Default)]

@@ -30,7 +30,7 @@ use crate::nats::VERSION;
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
-/// How often a change is tried while other clients change the same stream or consumer.
+/// Maximum number of attempts for a change that conflicts with other clients' changes of the same stream or consumer.
 const ATTEMPTS: usize = 8;
 /// The sizes of a page of names and of a page of full descriptions.
 const NAMES_PER_PAGE: usize = 1_024;
@@ -48,7 +48,7 @@ pub(super) struct Call {
     /// Whether the client asks for a higher API level than Wiber has.
     pub needs_newer: bool,
     memory: Option<OwnedSemaphorePermit>,
-    /// See [`Self::watch_routing`].
+    /// Dropped with the call, which wakes the messages that wait for the call. See [`Self::watch_routing`].
     routing: Option<oneshot::Sender<()>>,
 }
 
@@ -60,13 +60,13 @@ struct Api<'a> {
     body: &'a [u8],
 }
 
-/// How far a call has come.
+/// How far the handling of an API request has progressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallStage {
     Arrived,
     /// The client's earlier messages are committed.
     InTurn,
-    /// This node has also applied all that was committed when the call arrived.
+    /// In addition, this node has applied everything that was committed when the call arrived.
     Current,
 }
 
@@ -89,7 +89,8 @@ impl Call {
         self.memory = session.input().for_publishes(bytes).await;
     }
 
-    /// If the call can change which stream stores a subject, returns a receiver that ends when the call is dropped.
+    /// If the call can change which stream stores a subject, returns a receiver that completes when the call is
+    /// dropped.
     pub(super) fn watch_routing(&mut self) -> Option<oneshot::Receiver<()>> {
         let rest = self.name.strip_prefix("STREAM.")?;
         let changes_routes = ["CREATE.", "UPDATE.", "DELETE."]
@@ -100,7 +101,8 @@ impl Call {
         Some(answered)
     }
 
-    /// Handles the call if it is a pull for a known consumer that need not wait for a later stage. Returns whether it did.
+    /// Tries to handle the call as a pull. That works if the consumer is known, and the pull need not wait for a later
+    /// `stage`. Returns whether the call was handled.
     pub(super) fn pull(&self, jetstream: &JetStream, session: &Session, stage: CallStage) -> bool {
         let names = self
             .name
@@ -111,7 +113,8 @@ impl Call {
         };
         let does_not_wait = || PullRequest::parse(&self.body).is_ok_and(|request| request.no_wait);
         let allowed = match session.consumer(stream, name) {
-            // This kind of pull is checked against the current filters, which this node may not know yet.
+            // Do not refuse a `no_wait` pull yet, but retry once this node has caught up. The pull must be checked
+            // against the consumer's current filters, which this node may not know yet.
             Err(Forbidden::Subjects { .. }) if stage != CallStage::Current && does_not_wait() => {
                 return false;
             }
@@ -122,8 +125,9 @@ impl Call {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
-            // Ending a `no_wait` pull tells the client that there are no more messages, so this node must be current. If
-            // there are messages, the commit of their delivery confirms that it is.
+            // Decide whether the pull can start at this stage. Ending a `no_wait` pull tells the client that there are
+            // no more messages, so this node must have caught up with the leader first. If there are messages, the
+            // commit of their delivery confirms that it has.
             let is_ready = match stage {
                 CallStage::Arrived => !request.no_wait,
                 CallStage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),
@@ -151,14 +155,14 @@ impl Call {
         }
     }
 
-    /// Answers the call, or says why this node is not current.
+    /// Answers the call. If this node could not catch up with the leader, answers with the reason.
     pub(super) async fn answer(
         &self,
         jetstream: &JetStream,
         session: &Session,
         streams: Result<&Streams, &Unavailable>,
     ) {
-        // The answer may go to a stream that was just created.
+        // Update the routes first, because the reply subject may belong to a stream that was just created.
         jetstream.update_routes();
         let api = streams.map(|streams| Api {
             jetstream,
@@ -218,8 +222,8 @@ impl Call {
     }
 }
 
-/// Encodes an answer. One that lists a stream's subjects or gaps can be long, and is encoded on another thread. Returns
-/// `None` if the node stops meanwhile.
+/// Encodes an answer as JSON. An answer that lists a stream's subjects or gaps can be long, so it is encoded on another
+/// thread. Returns `None` if the node stops meanwhile.
 async fn text_of(answer: Value) -> Option<String> {
     if ["subjects", "deleted"]
         .iter()
@@ -314,7 +318,7 @@ fn with_versions(mut config: Value) -> Value {
     config
 }
 
-/// Returns `None` for a stream or a consumer that was deleted during a listing.
+/// Turns the error for a stream or a consumer that was deleted during a listing into `None`.
 fn unless_deleted<T>(found: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     match found {
         Err(error) if error.code == 404 => Ok(None),

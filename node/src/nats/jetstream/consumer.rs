@@ -1,5 +1,6 @@
-//! The clients' side of the consumers: pulls and push subscriptions, their timers and status messages, and the form of
-//! a delivery. The broker decides what is delivered, and calls this side through [`NatsPort`] and [`Receivers`].
+//! The client-facing side of NATS consumers: pulls and push subscriptions, their timers and status messages, and the
+//! format of a delivery. The broker decides what is delivered, and calls this module through [`NatsPort`] and
+//! [`Receivers`].
 
 mod outgoing;
 mod pull;

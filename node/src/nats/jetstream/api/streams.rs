@@ -9,9 +9,10 @@ use wiber_broker::{
 
 use super::{Api, ApiResult, page, with_versions};
 
-/// Maximum number of subjects, and of sequences that are searched for gaps, in one description.
+/// Limits the details in one stream description: the number of subjects listed, and the number of sequences that are
+/// searched for gaps.
 const DETAILS: usize = 100_000;
-/// A page of subjects also ends at this size. Clients ask for the next one until they have the total.
+/// Maximum size of a page of subjects, in bytes. Clients ask for further pages until they have all subjects.
 const SUBJECTS_BYTES: usize = 16 << 20;
 
 #[derive(Default, Deserialize)]
@@ -45,7 +46,7 @@ impl Api<'_> {
             .create_stream(name, config::parse(self.body)?)
             .await?;
         let mut answer = self.describe_stream(&info);
-        // `nats-server` also sets `did_create` for a stream that existed.
+        // Always set `did_create`, because `nats-server` sets it even if the stream already existed.
         answer["did_create"] = json!(true);
         Ok(answer)
     }

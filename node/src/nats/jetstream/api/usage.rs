@@ -12,7 +12,7 @@ use wiber_broker::{
 use super::{Api, ApiResult, unless_deleted};
 use crate::nats::jetstream::JetStream;
 
-/// How much `/jsz` lists.
+/// The level of detail that `/jsz` lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::nats) enum Details {
     Account,
@@ -31,7 +31,7 @@ impl JetStream {
         let session = &self.node.session;
         let mut cluster = json!({ "name": "wiber", "leader": session.leader_name().unwrap_or_default() });
         let replicas = session.followers().into_iter().map(|follower| {
-            // `nats server check` interprets 0 as a replica that has never answered.
+            // Report at least 1 ns, because `nats server check` interprets 0 as a replica that has never answered.
             let active_ns = i64::try_from(follower.silent.as_nanos())
                 .unwrap_or(i64::MAX)
                 .max(1);
@@ -91,13 +91,14 @@ impl JetStream {
             usage[name] = json!(count);
         }
         usage["config"] = json!({ "max_memory": -1, "max_storage": -1, "sync_always": true });
-        // With `cluster_size`, KEDA would search for a consumer's leader. Here every node has the current figures.
+        // Leave `cluster_size` out. With that field, the autoscaler KEDA would search for each consumer's leader, which
+        // is needless because every node has the current figures.
         usage["meta_cluster"] = self.cluster();
         usage
     }
 
-    /// Returns the only account of `/jsz`, or the reason why it is unavailable. A majority must confirm that this node is
-    /// current.
+    /// Returns the details of the only account in `/jsz`, or the reason why they are unavailable. A majority must
+    /// confirm that this node has caught up with the leader.
     pub(in crate::nats) async fn account_details(
         &self,
         session: &Session,
@@ -119,7 +120,7 @@ impl JetStream {
         }
         (account["name"], account["id"], account["stream_detail"]) =
             (json!("$G"), json!("$G"), listed.into());
-        // The exporter reads these two fields as the account's limits.
+        // Report no limits in these two fields, which the Prometheus exporter reads as the account's limits.
         (account["reserved_memory"], account["reserved_storage"]) = (json!(u64::MAX), json!(u64::MAX));
         Ok(account)
     }

@@ -57,8 +57,11 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// Returns the reply subject of a delivery. Clients read the message's metadata from it. `remaining` is the number of
-/// new messages after this one. The nanoseconds of the time are the `receipt_id`, which identifies the consumer in a finish.
+/// Returns the reply subject of a delivery, from which clients read the message's metadata. `remaining` is the number
+/// of new messages after this one.
+///
+/// The nanosecond digits of the timestamp carry the `receipt_id`. That id identifies the consumer when the client
+/// acknowledges the delivery together with a new message (a finish).
 pub(super) fn ack_subject(
     (stream, consumer): (&str, &str),
     receipt_id: u64,
@@ -81,7 +84,7 @@ pub(super) fn ack_subject(
         subject.extend([digits.format(number), "."]);
     }
     subject.push_str(digits.format(time_us));
-    // Three digits, with leading zeros.
+    // Append `receipt_id` as exactly three digits, with leading zeros.
     subject.extend([&digits.format(1_000 + receipt_id)[1..], "."]);
     subject + digits.format(remaining)
 }
