@@ -63,7 +63,8 @@ def write_wheel(
 
 
 def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> None:
-    # npm compares the repository with the one that publishes. A repeated release compares the commit.
+    # Add the repository, because npm checks that it is the publishing one. Add the commit, which a repeated release
+    # compares.
     if repository := os.environ.get("GITHUB_REPOSITORY"):
         source = {"type": "git", "url": f"git+https://github.com/{repository}.git"}
         manifest = manifest | {"repository": source, "gitHead": os.environ["GITHUB_SHA"]}
@@ -77,7 +78,7 @@ def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> N
 
 
 def platform_tag(programs: Path) -> str:
-    """Names the oldest system that runs the programs."""
+    """Returns the wheel's platform tag, which names the oldest system that runs the programs."""
     if sys.platform == "darwin":
         # `./dev package` builds for this version.
         return f"macosx_11_0_{platform.machine()}"
@@ -98,7 +99,8 @@ def write_npm_launcher(out: Path, version: str) -> None:
     """
     suffix = f"-{version}.tgz"
     platforms = {path.name.removesuffix(suffix): version for path in sorted(out.glob(f"npm/wiber-server-*{suffix}"))}
-    # The library, also in its released versions, starts `wiber-server/bin/wiber`.
+    # Keep the commands under `bin/`, because all versions of the library, including released ones, start
+    # `wiber-server/bin/wiber`.
     commands = {name: f"bin/{name}" for name in PROGRAMS}
     launcher = (HERE / "launcher").read_text()
     files = {path: launcher.replace("@PROGRAM@", name).encode() for name, path in commands.items()}

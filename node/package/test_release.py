@@ -108,7 +108,7 @@ def test_npm_takes_only_the_package_of_its_platform_from_a_registry() -> None:
         try:
             subprocess.run(["npm", "install", "wiber-server", *options], check=True)
             assert subprocess.check_output("node_modules/.bin/wiber", text=True) == f"linux-{os.uname().machine}\n"
-            # The same lock file serves another platform.
+            # The same lock file must also work on another platform.
             subprocess.run(["npm", "ci", "--os", "darwin", "--cpu", "arm64", *options], check=True)
             assert [path.name for path in Path("node_modules").glob("wiber-server-*")] == ["wiber-server-darwin-arm64"]
         finally:

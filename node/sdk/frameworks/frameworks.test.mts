@@ -119,7 +119,7 @@ test("Sentry gets each dead job with its own user, and nobody gets the token of 
   const queue = new Queue("sentry", { maxDeliveries: 2, backoffMs: [0] });
   const send = queue.task("send", async (id: string | null) => {
     if (id) Sentry.setUser({ id });
-    // Sentry drops an error that equals the one before it.
+    // Vary the status code, because Sentry drops an error that equals the previous one.
     await axios.get(`http://${address}/${id ? 500 : 503}`, { headers: { authorization: token }, proxy: false });
   });
   new Worker(queue, [send]);

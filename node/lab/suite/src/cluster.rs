@@ -244,7 +244,8 @@ impl Cluster {
 
     fn kill_all(&mut self) {
         for pid in self.pids() {
-            // This fails only if the guard's shell has ended, and then the shell kills nothing.
+            // Ignore the error: the call fails only if the guard's shell has ended, and then that shell can no longer
+            // kill a wrong process.
             drop(self.guard.forget(pid));
         }
         self.launcher.kill_all();

@@ -29,7 +29,7 @@ const MESSAGES: u64 = 50;
 const BODY_BYTES: usize = 200;
 const BATCH: u64 = 500;
 const READS: usize = 400;
-/// A node has written its locators when its index has not changed for this long.
+/// Once a node's index has not changed for this long, the node has finished writing its locator files.
 const QUIET: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_mins(15);
 
@@ -39,7 +39,7 @@ pub(super) fn measure(
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    // Ten times as many messages, each with a commit of its own, would take too long.
+    // Leave out the case of ten times as many messages with one commit each, because it would take too long.
     for (times, per_commit) in [(1, 1), (1, BATCH), (10, 10), (10, BATCH)] {
         let conversations = times * plan.conversations;
         let among = format!("last {MESSAGES} among {}", count(conversations));
@@ -63,7 +63,7 @@ fn topic(conversation: u64) -> String {
     format!("dm:a{conversation}:b{conversation}")
 }
 
-/// Each body is the number of its message.
+/// Publishes the messages of all conversations. Each body is the number of its message.
 fn fill(cluster: &Cluster, conversations: u64, per_commit: u64) -> anyhow::Result<()> {
     let mut conn = Conn::open(&cluster.nodes()[cluster.await_settled()?])?;
     let mut line = Vec::new();

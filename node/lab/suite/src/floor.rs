@@ -93,7 +93,8 @@ fn shared_flushes(folder: &Path) -> anyhow::Result<f64> {
         .collect();
     let prepare = |path| {
         let mut file = File::create(path)?;
-        // A single large write would make the page cache use large pages, and each flush would then cost more.
+        // Write the zeros block by block. A single large write would make the page cache use large pages, and each
+        // flush would then cost more.
         (0..SHARED_FLUSHES).try_for_each(|_| file.write_all(&[0; BLOCK_BYTES]))?;
         file.sync_all().map(|()| file)
     };

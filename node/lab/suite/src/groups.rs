@@ -17,8 +17,8 @@ use super::{
 use crate::numbers::count;
 
 const KEYS: u64 = 10_000;
-/// The number of groups that pass the same backlog. With several groups, any state that grows with the backlog shows in the
-/// nodes' memory.
+/// The number of groups that read past the same backlog of a locked key. With several groups, any state that grows with
+/// the backlog shows in the nodes' memory.
 const BLOCKED_GROUPS: u32 = 20;
 /// Maximum number of connections that create groups at the same time.
 const CREATORS: u64 = 50;
@@ -141,7 +141,8 @@ fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each group first locks the hot key, and then has its whole backlog still to pass.
+/// Measures what the backlog of a locked key costs. Each group first locks the hot key, and must then read past that
+/// key's whole backlog.
 fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (backlog, mut conn) = (bench.plan.topics, leader(bench)?);
     send_all(&mut conn, backlog + 1, |n| {
@@ -165,7 +166,7 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         );
         times_ms.push(began.elapsed().as_secs_f64() * 1e3);
         if group == 0 {
-            // The first reads also fill caches.
+            // Take the memory baseline after the first group, because its reads also fill caches.
             before = memory_bytes(bench);
         }
     }
@@ -187,7 +188,7 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 }
 
 fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    // The groups above count for the cluster's limit, too.
+    // Create slightly fewer groups, because those of the earlier measurements also count towards the cluster's limit.
     let each = bench.plan.topics / 10 / CREATORS - 1;
     let load = load("idle", 256, 256, 1, bench.plan.messages / 10);
     let speed = |bench: &mut Bench<'_>| {

@@ -176,7 +176,7 @@ fn publish(nodes: &[NodeSpec], load: &Load) -> anyhow::Result<Outcome> {
         *stored == acknowledged,
         "the stream has {stored} of {acknowledged} messages"
     );
-    // Otherwise the kernel would write this stream's files during the next load.
+    // Flush the file system now. Otherwise the kernel would write this stream's files during the next load.
     rustix::fs::sync();
     Ok(outcome)
 }

@@ -19,7 +19,7 @@ use super::{
     say,
 };
 
-/// What the time of a load stands for.
+/// How the measured time of a load is interpreted.
 #[derive(Clone, Copy)]
 enum Reading {
     /// All jobs took this time.

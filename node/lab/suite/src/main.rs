@@ -130,7 +130,7 @@ fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> 
         (_, true) => Scale::Smoke,
         _ => Scale::Full,
     };
-    // Each subscriber is a connection.
+    // Raise the limit of open files, because each subscriber needs a connection.
     wiber_net::open_files::raise_limit();
     let mut plan = Plan::new(&options.rows, scale);
     plan.only.clone_from(&options.only);

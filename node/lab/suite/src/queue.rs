@@ -73,7 +73,8 @@ pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Ve
         (Part::Retrying, options.retrying, ""),
         (Part::Sleeping, options.retrying, ""),
         (Part::Children, options.children, ""),
-        // The records of the last minute would otherwise fill the first tenths.
+        // Limit the number of ended jobs. Otherwise the jobs kept from the last minute would inflate the first tenths
+        // of the run.
         (Part::Stuck, options.jobs, "limits: { max_ended_jobs: 100000 }\n"),
         (Part::Results, options.with_results, records::LIMITS),
     ] {
@@ -160,7 +161,7 @@ fn work(
     thread::scope(|scope| {
         let producer = scope.spawn(&mut produce);
         let result = answer();
-        // The producer must not wait for a worker that has failed.
+        // Mark all jobs as answered, so that the producer does not wait for a worker that has failed.
         answered.store(u64::MAX, Relaxed);
         producer
             .join()
@@ -205,7 +206,7 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
         |receipt: &str| format!("ACK q workers --receipt {receipt}\n"),
     );
     work(cluster, jobs, one_by_one(job), ack, |done| {
-        // Cleaning can delete a file while it is measured. The next sample follows in a moment.
+        // Ignore errors, because cleaning can delete a file while it is measured. The next sample follows in a moment.
         let disk = ["log", "index"].map(|folder| cluster.disk_bytes(folder).unwrap_or(0));
         let now = [memory_mb(cluster), disk.iter().sum::<u64>() as f64 / 1e6];
         let tenth = &mut peaks[usize::try_from(done.min(jobs - 1) * 10 / jobs)?];

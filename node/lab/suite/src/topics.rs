@@ -55,7 +55,7 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, began) = (leader(bench)?, Instant::now());
     let (mut listed, mut after) = (0, "dm:".to_owned());
     while after.starts_with("dm:") {
-        // The topic of the speed measurements sorts after the conversations, so every page has a topic.
+        // No page can be empty here, because the topic of the speed measurements sorts after all conversations.
         let page = documents(&mut conn, &format!("TOPICS --after {after}\n"))?;
         let names: Vec<_> = page.iter().map(|line| line.topic.as_str()).collect();
         listed += names.iter().filter(|name| name.starts_with("dm:")).count();

@@ -140,7 +140,8 @@ fn the_soak_of_a_queue_counts_every_job() {
     );
 }
 
-/// Every run of the suite takes the first free ports of one range, and a restarted node leaves its own free for a moment.
+/// Takes a lock for the suite's ports. Every run of the suite takes the first free ports of one range, so a second run
+/// could take the ports of a node that is restarting.
 fn own_the_ports() -> std::fs::File {
     let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/suite-ports.lock");
     let file = std::fs::File::create(path).expect("the folder can be written");

@@ -119,7 +119,7 @@ impl Cluster {
             .expect("a free port in the block")
     }
 
-    /// Starts further nodes with another executable.
+    /// Uses another executable for the nodes that are started from now on.
     pub fn use_binary(&mut self, binary: impl Into<PathBuf>) {
         self.binary = binary.into();
     }
@@ -186,7 +186,8 @@ impl Cluster {
             self.start_node(at);
         }
         let leader = self.wait_for_leader();
-        // The released versions report no commit, and begin in format 1.
+        // Wait until the new cluster has left log format 1. Do not wait for released versions, which report no commit
+        // and begin in format 1.
         wait_for("a new cluster has its log format", TIMEOUT, || {
             let status = self.status(leader)?;
             (status["log_format"] != 1 || status["record_count"] != 0 || status["commit"].is_null())

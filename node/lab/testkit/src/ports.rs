@@ -15,7 +15,8 @@ const RANGES: std::ops::Range<u16> = 5..16;
 const RANGE: u16 = 2000;
 const STARTS: [u16; 2] = [300, 600];
 const BLOCKS_PER_START: u16 = 10;
-/// The lock lies outside all blocks, because `wiber up` binds its own ports for UDP, too.
+/// The offset from a block's first port to the UDP port that locks the block. That port lies outside all blocks,
+/// because `wiber up` binds its own ports for UDP, too.
 const LOCK_OFFSET: u16 = 1100;
 
 /// A reserved block of ports: the client ports `first..first + MAX_NODES` and the ports derived from them. Dropping

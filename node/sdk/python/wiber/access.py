@@ -1,4 +1,4 @@
-"""The CA and the login of a client. Both follow their files, so that a rotation needs no restart."""
+"""The CA and the login of a client. Both are reloaded from their files, so that a rotation needs no restart."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Access:
             self._set_password(password or os.environ.get("WIBER_PASSWORD", ""))
 
     async def open(self, address: str) -> Connection:
-        """Connects with the present CA. A password stays in use until a node refuses it."""
+        """Connects with the current CA. The current password stays in use until a node refuses it."""
         _read_again(self._ca_file, self._set_ca)
         login = self._login
         try:
@@ -63,13 +63,14 @@ class Access:
 
 
 def _read(file: Path) -> str:
-    # The error of a strict decoder would contain the password.
+    # Replace invalid bytes, because the error of a strict decoder would contain the password.
     return file.read_text("utf-8-sig", "replace")
 
 
 def _read_again(file: Path | None, use: Callable[[str], None]) -> None:
     try:
-        # A pipe can be read only once. A file is empty while it is written, and no CA would mean those of the system.
+        # Reload only a regular file, because a pipe can be read only once. Ignore an empty file: it may be in the
+        # middle of a write, and an empty CA would select the system's CAs.
         if file and file.is_file() and (text := _read(file)):
             use(text)
     except (OSError, ValueError, TypeError) as error:

@@ -41,7 +41,7 @@ class Ended:
 
 
 class Running:
-    """An attempt as its lease sees it."""
+    """A running attempt, as seen by the `Lease` that extends and answers its job."""
 
     #: Ends it by force, if it runs in a process.
     kill: Callable[[], Awaitable[None]] | None = None
@@ -68,10 +68,13 @@ class Caller:
         self.home = worker.queue.client._identity
 
     def fresh_context(self, job: Job, is_async: bool = False) -> Context:
-        """As usual in Python, a thread begins with no variables, and a task with a copy of its starter's."""
+        """Returns the context of an attempt. As usual in Python, a thread begins with no context variables, and a
+        task with a copy of those of the code that started it.
+        """
         context = self._context.copy() if is_async else Context()
         context.run(CURRENT.set, job)
-        # A program sets its rounding once, at import. The object is mutable, so attempts must not share it.
+        # Pass on the program's decimal context, which it usually sets once, at import. Copy it, because it is mutable
+        # and attempts must not share it.
         context.run(decimal.setcontext, self._decimal.copy())
         sentry.fork_scopes(self._context, context)
         return context
@@ -91,7 +94,9 @@ class Caller:
         return attempt
 
     def awaited(self, value: Any, job: Job | None = None) -> Any:
-        """If a plain function has returned an awaitable, blocks its thread until that has ended on the loop."""
+        """If a plain function has returned an awaitable, runs the awaitable on the loop and blocks this thread
+        until it has ended.
+        """
         if not inspect.isawaitable(value):
             return value
         ended = Future[tuple[Any, BaseException | None]]()
@@ -104,7 +109,7 @@ class Caller:
     def _start_task(self, start: Callable[[], Awaitable[Any]], job: Job | None, done: _Done) -> None:
         """Runs `start` on the handlers' loop, in a copy of the current context. Stopping `job` cancels it."""
         loop = self.given_loop or threads.loop(threads.HANDLERS)
-        # This stays if the task is cancelled before its first step.
+        # This default outcome applies if the task is cancelled before it starts to run.
         outcome: tuple[Any, BaseException | None] = None, asyncio.CancelledError()
 
         async def run() -> None:
@@ -120,7 +125,8 @@ class Caller:
                 outcome = await start(), None
             except BaseException as error:  # noqa: BLE001 - It becomes the job's error.
                 outcome = None, error
-            # A cancellation ends the wait for a thread, but not the thread, which must keep the key and the unique name.
+            # Wait for the threads that the handler has started. A cancellation does not stop them, and the job must
+            # keep its key and its unique name while they run.
             if job and isinstance(job.stopped, JobCancelled | TimedOut):
                 await asyncio.gather(*map(asyncio.wrap_future, pooled.copy()), return_exceptions=True)
 
@@ -164,7 +170,9 @@ class _Attempt(Running):
                 return value
 
     def _leave(self, error: BaseException | None) -> None:
-        """Shows a sleep to the middleware and the span, also if the handler has swallowed or wrapped it."""
+        """Raises the job's `Sleeping` for the middleware and the span, even if the handler has swallowed or wrapped
+        it.
+        """
         self.context, passage = copy_context(), self._job._passage
         if passage and (outcome := passage.outcome(error)) is not error:
             assert outcome is not None

@@ -11,7 +11,7 @@ _MIB = 1 << 20
 
 
 class Limits(NamedTuple):
-    """What a cluster takes. An older node does not say so, and counts as having the highest limit."""
+    """The limits of a cluster. An older node does not report them, and is assumed to have the highest limit."""
 
     messages: int = MAX_BATCH
     message_bytes: int = 8 * _MIB
@@ -23,7 +23,7 @@ class Limits(NamedTuple):
 
 
 def _content_bytes(message: Message) -> int:
-    """Counts as a node does, which also makes a header of `max_deliveries`."""
+    """Returns the size of a message as a node counts it, which includes a header for `max_deliveries`."""
     key, limit = message._given.get("key"), message._given.get("max_deliveries")
     texts = [*message.headers, *message.headers.values(), message.id, key, limit and f"job-max-deliveries{limit}"]
     return len(message.body) + sum(len(str(text).encode()) for text in texts if text is not None)
@@ -35,7 +35,7 @@ class Batch:
         self._limits, self._what, self._bytes = limits, what, 0
 
     def add(self, *messages: Message) -> None:
-        """Adds all or none."""
+        """Adds all of the messages, or none."""
         for message in messages:
             self._limits.check(message.body, f"a message to {message.topic}")
         if len(self.messages) + len(messages) > self._limits.messages:

@@ -1,7 +1,7 @@
 """Turns the call of a task into a job's data and back.
 
-The data has the arguments by name. A header has the notes, if there are any: those of the values, and for a decorated
-function, which arguments were keywords.
+The data has the arguments by name. A header has the *notes*, if there are any: facts about the values that JSON
+cannot express, and for a decorated function, which arguments were passed as keywords.
 """
 
 from __future__ import annotations

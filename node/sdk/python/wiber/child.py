@@ -30,7 +30,9 @@ _PR_SET_PDEATHSIG = 1
 
 
 def end_with_parent(parent: int, number: int) -> None:
-    """On Linux, the parent's end sends this signal, which also reaches a blocked interpreter."""
+    """On Linux, has the kernel send the signal `number` when the parent ends. That works even if the interpreter is
+    blocked.
+    """
     if sys.platform == "linux":
         try:
             import ctypes
@@ -53,7 +55,11 @@ def _resident_bytes() -> int:
 
 
 def _leave_signals_to_parent() -> None:
-    """systemd signals every process of a service. Unlike `SIG_IGN`, a function is not inherited by programs."""
+    """Ignores the stop signals, which systemd sends to every process of a service.
+
+    It installs a handler instead of `SIG_IGN`, because programs that this process starts would inherit
+    `SIG_IGN`.
+    """
     own = os.getpid()
 
     def on_signal(number: int, _: object) -> None:
@@ -66,7 +72,7 @@ def _leave_signals_to_parent() -> None:
 
 
 def _portable(message: Message) -> Message:
-    """Returns a copy without objects of the program."""
+    """Returns a copy of the message without any of the application's objects, so that it can be sent to the parent."""
     own = copy.copy(message)
     own._given, own.headers = {}, {str(name): str(value) for name, value in message.headers.items()}
     return own
@@ -99,7 +105,8 @@ async def _attempt(caller: Caller, job: Job, writer: asyncio.StreamWriter) -> No
         if job._passage and isinstance(job._passage.exit, Sleeping):
             ended = Ended(error=Sleeping())
         elif ended.error is not None:
-            # The parent reports a stopped job, because it kills a child that takes too long after the signal.
+            # Leave the report of a stopped job to the parent, which kills a child that takes too long after the stop
+            # signal.
             ended = Ended(error=job.stopped or await report(caller, job, ended))
         if job._finish:
             job._finish.messages = list(map(_portable, job._finish.messages))
@@ -130,7 +137,7 @@ async def _serve(descriptor: int, callers: dict[tuple[str, int], Caller]) -> Non
                 if job._stack:
                     writer.write(frame(("stack", job._stack)))
     if job and (not job._has_ended or (job._passage and job._passage.running)):
-        # The parent has died, so the job already runs elsewhere.
+        # Kill this process group: the parent has died, so the job already runs elsewhere.
         os.killpg(0, signal.SIGKILL)
     writer.close()
 
@@ -139,7 +146,7 @@ def main(descriptor: int) -> None:
     _leave_signals_to_parent()
     faulthandler.enable()
     if isinstance(sys.stdout, io.TextIOWrapper):
-        # A kill must not lose what earlier jobs have printed.
+        # Flush each line, so that killing this child does not lose what earlier jobs have printed.
         sys.stdout.reconfigure(line_buffering=True)
     os.set_inheritable(descriptor, False)
     os.set_blocking(descriptor, True)

@@ -62,9 +62,11 @@ class Child(Generic[T_co]):
         return cast(T_co, rebuild(value, self._fields.get("result_type")) if rebuild else value)
 
     def _for_parent(self) -> JobFields:
-        """Returns its fields for the parent's error, whose first line is shown as the cause."""
+        """Returns the child's fields for the parent's error. The first line of the child's error is shown as the
+        cause.
+        """
         if self.state == "dead":
-            # An older node does not name the cause.
+            # Use a general text if the node is too old to name the cause.
             lines = (self.error or "it has crashed, or was retried or purged").strip().split("\n")
             named = [text for text in lines if text.split(":")[0].rpartition(".")[2] == self.error_kind]
             return {**self._fields, "error": self._fields.get("error_cause") or (named or lines)[-1]}

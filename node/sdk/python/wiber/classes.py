@@ -31,7 +31,9 @@ from .notices import SCALARS, warn_once
 
 
 def _exactly(value: Any, kind: type) -> Any:
-    """An object of a subclass would lose its class and its further fields."""
+    """Returns `value` if its class is exactly `kind`. A subclass is refused, because it would lose its class and
+    its additional fields.
+    """
     if value.__class__ is not kind:
         raise Misfit(f"must be {kind.__name__}, not {type(value).__name__}")
     return value
@@ -44,7 +46,9 @@ def _family(kind: Any) -> Iterator[type]:
 
 
 def _facts(value: Any, read: Any) -> dict[str, Any]:
-    """Returns what pydantic has lost, as a tree. The key of a part starts with a slash."""
+    """Returns a tree of the facts about `value` that pydantic loses in JSON. The keys of nested parts start with a
+    slash.
+    """
     tree: dict[str, Any] = {}
     for path, own, how in changes(value, read):
         fact: dict[str, Any] = {}
@@ -56,7 +60,7 @@ def _facts(value: Any, read: Any) -> dict[str, Any]:
         elif (type(own), how) in ((str, "arrives as UUID"), (UUID, "arrives as str")):
             fact = {type(own).__name__: str(own)}
         elif hasattr(own, "__pydantic_fields_set__") and (path or type(value) is not type(read)):
-            # Without this note, the doubt becomes a warning.
+            # If the subclass cannot be encoded, leave this note out. The possible change is then reported as a warning.
             with contextlib.suppress(Misfit):
                 data = (notes := Notes()).run(_of_subclass(own.__class__).dump, own)
                 fact = {"class": type(own).__qualname__, "data": data, "notes": notes.found}
@@ -132,7 +136,7 @@ def of_pydantic(hint: Any) -> Codec:
             return dump_with(_exactly(value, hint) if is_model else value, by_alias=True)
         except Misfit:
             if value.__class__ is hint:
-                # A `serialization_alias` is not read back.
+                # Try again with the fields' own names, because pydantic does not read a `serialization_alias` back.
                 with contextlib.suppress(Misfit):
                     return dump_with(value, by_alias=False)
             raise
@@ -179,7 +183,8 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
         again, has_kept = trial(values) if may_convert else (None, True)
         if not has_kept:
             note("built", True, of_whole=True)
-            # The constructor would derive these from values that it has converted twice.
+            # Record the derived attributes, because the constructor would compute them from values that it has
+            # converted twice.
             derived = {
                 name: of
                 for name, of in getattr(value, "__dict__", {}).items()
@@ -198,7 +203,7 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
                 return assign(object.__new__(kind) if value is None else value, (derived or {}) | values)
         if value is None:
             return built(kind, construct, values)
-        # A conversion such as `lower()` is harmless to repeat.
+        # Warn only if converting again changes the values. A conversion such as `lower()` is harmless to repeat.
         if not (has_kept or trial(fields_of(value, values))[1]):
             cause = "data that a Python library before 0.4.0 has made of such an object is converted twice"
             warn_once(f"{kind.__name__} converts its fields when it is made; {cause}")

@@ -50,7 +50,7 @@ class Published:
 
 def _addresses(given: str | Sequence[str]) -> list[str]:
     texts = given.split(",") if isinstance(given, str) else list(given)
-    # The text is not quoted, because it may contain a password.
+    # The error does not quote the address, because it may contain a password.
     if re.search("[@?=]", "".join(texts)):
         raise ValueError("an address is host:port, without a login; pass `user` and `password` for that")
     return list(dict.fromkeys(map(_address, texts)))
@@ -91,7 +91,7 @@ class Client:
 
     @property
     def _identity(self) -> object:
-        """It is equal for the clients of one user at the same addresses."""
+        """Returns a value that is equal for all clients with the same user and addresses."""
         return frozenset(self._addresses), self._access.user
 
     @property

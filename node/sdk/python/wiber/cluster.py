@@ -1,11 +1,12 @@
-"""Reaches the nodes of one cluster, and of no other, and repeats a command until a node has decided it.
+"""Connects to the nodes of one cluster, and of no other, and retries a command until it gets a definite answer.
 
-A node of another cluster can take the address of a stopped one. After a restore, the same addresses rightly lead to a
-new cluster. So the addresses vote, and only a majority of them, or of the last known members, makes the client change
-its cluster.
+A node of another cluster can take the address of a stopped node. But after a restore, the same addresses rightly
+lead to a new cluster. So the client changes its cluster only if a majority of the addresses, or of the last
+known members, leads to the new one.
 
-A frozen node may carry out its copy of a command long after another node has. So a connection on which a change got
-no answer is lost, and the next change first makes the cluster refuse everything from there.
+A frozen node may execute its copy of a command long after another node has executed the retry. So a connection
+on which a change got no answer counts as *lost*. Before the next change, the client *revokes* it: the cluster
+then refuses all commands from that connection.
 """
 
 from __future__ import annotations
@@ -81,11 +82,13 @@ class Cluster:
 
     @property
     def is_stranded(self) -> bool:
-        """Whether the client has long reached only another cluster, to which it may not change."""
+        """Whether the client has long reached only a different cluster, to which it is not allowed to switch."""
         return self._stranded is not None and self._stranded[1] - self._stranded[0] >= _STRANDED_SECONDS
 
     async def has_records(self, asks_again: bool = False) -> bool:
-        """Returns whether the cluster keeps the records of jobs. Unless it `asks_again`, a no can be some seconds old."""
+        """Returns whether the cluster keeps the records of jobs. Unless `asks_again` is set, `False` may come from
+        a cache and be some seconds old.
+        """
         link = await self.retry(self._shared_link)
         try:
             return link.has_records or (
@@ -112,13 +115,14 @@ class Cluster:
     ) -> Answer:
         """Sends commands that are safe to repeat. First declares the queues that they need.
 
-        If they make `changes`, an attempt without an answer may still take effect. Only the refusals in `final` rule
-        that out. `reads` says that they change nothing, although their verb can. With `cluster`, no other one gets the
-        commands; a function makes them for the id of the cluster that gets them.
+        If the commands make `changes`, an attempt without an answer may still take effect. Only the refusals in
+        `final` rule that out. `reads` says that the commands change nothing, although their verb can. With
+        `cluster`, the commands go only to the cluster with that id. If the commands are given as a function, it
+        is called with the id of the cluster that gets them.
 
-        With `stores`, they add jobs to the needed queues, so a deleted one is declared again.
-        `older` returns what a cluster before log format 5 gets instead. Without such a form, the request
-        fails there. A node's failure with the text `fails_at` raises `Unavailable` at once.
+        `stores` says that the commands add jobs to the needed queues, so a deleted queue is declared again.
+        `older` returns the request for a cluster before log format 5. If there is no such form, the request
+        fails on that cluster. A node's failure with the text `fails_at` raises `Unavailable` at once.
         """
         is_open, may_declare_again = False, stores
         is_read = reads or (isinstance(commands, bytes) and commands.startswith(_READS))
@@ -172,7 +176,9 @@ class Cluster:
         return link
 
     async def _older_form(self, link: Connection, older: Callable[[], Request | None]) -> Request | None:
-        """Returns `None` if there is no such form, but the cluster has switched meanwhile."""
+        """Returns the request for a cluster before log format 5. Returns `None` if the request has no such form,
+        but the cluster has switched to format 5 meanwhile.
+        """
         if not (request := older()):
             await self._ask_format(link)
             if not link.has_records:
@@ -184,18 +190,22 @@ class Cluster:
         self.is_older = not link.has_records
 
     def note_failure(self, connection: Connection, failure: NodeFailed) -> None:
-        """Notes the connection as lost if the change that has failed on it may still take effect."""
+        """Marks the connection for revocation if the change that has failed on it may still take effect."""
         if failure.may_be_done and connection.name:
             self._lost.add(connection.name)
 
     async def revoke_lost(self, via: Connection) -> None:
-        """After a failure, no change may be sent. A cluster before log format 5 revokes nothing."""
+        """Makes the cluster refuse all further commands from the lost connections.
+
+        If this fails, the caller must not send its change. A cluster before log format 5 revokes nothing.
+        """
         async with via.revocation_turn:
             while names := sorted(self._lost)[:_MAX_REVOKED_NAMES]:
                 try:
                     await via.ask_if_known(f"REVOKE {' '.join(names)}\n".encode())
                 except NodeFailed as failure:
-                    # The change itself is not sent yet.
+                    # Raise a new, plain failure, because the caller's change has not been sent yet and cannot take
+                    # effect.
                     raise NodeFailed(str(failure)) from None
                 self._lost.difference_update(names)
 
@@ -217,7 +227,7 @@ class Cluster:
                 await asyncio.sleep(min(0.5, 0.01 * 2 ** min(rounds, 6)) * random.uniform(0.5, 1))
 
     async def open(self, asks_format: bool = False, seeks_leader: bool = True) -> Connection:
-        """Makes one attempt to open a connection of its own."""
+        """Makes one attempt to open a connection that is not shared."""
         if not self.id:
             await self._count_votes()
         address = self._next
@@ -251,20 +261,25 @@ class Cluster:
             self._next = leader
             return await self.open(asks_format, seeks_leader=False)
         if not asks_format:
-            # A client that only subscribes has no shared connection that follows the members.
+            # Learn the members here, because a client that only subscribes has no shared connection that would track
+            # them.
             threads.spawn(self._learn(connection.members))
         self._connections.add(connection)
         connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
         return connection
 
     async def _leader_beside(self, connection: Connection) -> str | None:
-        """Returns the leader, if it is another of the given nodes and has not just failed. It saves each change a hop."""
+        """Returns the leader's address, if the leader is another of the given nodes and has not just failed.
+        Connecting to the leader saves each change a hop.
+        """
         answer = await connection.ask_if_known(b"LEADER\n") if len(self._given) > 1 else None
         leader = answer.document if answer else None
         return leader if leader in self._given and leader != self._avoided else None
 
     async def open_for_waits(self) -> Connection:
-        """Like `open`. A client that only waits must learn the other members, too."""
+        """Like `open`, and also learns the other members, which a client that only waits for results needs for a
+        failover.
+        """
         await self._shared_link()
         return await self.open()
 
@@ -346,7 +361,8 @@ class Cluster:
             denials = [error for error in errors if isinstance(error, Denied)]
             raise denials[0] if denials else NodeFailed("; ".join(sorted(map(str, errors))))
         if self.id:
-            # The addresses of former members stay silent for ever, and must not outvote a restored cluster.
+            # Count only the last known members here. The addresses of former members never answer, and must not prevent
+            # the switch to a restored cluster.
             moved = [vote for vote in votes if vote.address in self._members]
             if len({vote.cluster for vote in votes}) == 1 and 2 * len(moved) > len(self._members):
                 self._change_to(moved[0])

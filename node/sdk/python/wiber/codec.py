@@ -87,7 +87,7 @@ class Notes:
         return base64.urlsafe_b64encode(text).decode().rstrip("=")
 
     def adopt(self) -> None:
-        """Makes the notes of a trial those of the part that is being dumped."""
+        """Keeps the notes of a trial dump, by adding them to the notes of the part that is being dumped."""
         if outer := _NOTES.get():
             outer.found.update({outer.path + key if ":" in key else key: fact for key, fact in self.found.items()})
             outer.is_doubtful |= self.is_doubtful
@@ -151,7 +151,7 @@ def built(kind: type, build: Convert, value: Any) -> Any:
 
 
 def zone_of(value: Any) -> dict[str, Any]:
-    """Returns what ISO 8601 lacks of a time."""
+    """Returns the facts about a time that ISO 8601 cannot express."""
     zone = getattr(value, "tzinfo", None)
     is_named = type(zone) is timezone and zone.tzname(None) != timezone(zone.utcoffset(None)).tzname(None)
     facts = {"key": getattr(zone, "key", None), "name": is_named and value.tzname(), "fold": getattr(value, "fold", 0)}
@@ -194,7 +194,7 @@ def _cached_properties(kind: type) -> list[str]:
 
 
 def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -> Iterator[tuple[str, Any, str]]:
-    """Gives the path of each part that has not arrived as it was sent, that part, and what has happened to it."""
+    """Yields each part that has not arrived as it was sent: its path, the part, and how it has changed."""
     if sent is read or id(sent) in above:
         return
     if (kind := type(sent)) is not type(read):
@@ -211,7 +211,7 @@ def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -
                 yield from changes(one, other, f"{path}/{place}", (*above, id(sent)))
     elif isinstance(sent, datetime | time) and zone_of(sent) != zone_of(read):
         yield path, sent, "arrives without its time zone or fold"
-    # A lock equals only itself, NaN not even that, and the comparison of arrays gives no bool.
+    # Compare with care: a lock equals only itself, NaN does not equal itself, and comparing arrays gives no bool.
     elif (
         (sent.__class__.__eq__ is not object.__eq__ or isinstance(sent, Enum))
         and (sent == read) is False
@@ -221,9 +221,9 @@ def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -
 
 
 def change_of(sent: Any, read: Any) -> str | None:
-    """Describes one change. That of a value goes before unset fields, which it can cause."""
+    """Describes one change. A changed value is preferred to a change in which fields are unset, which it can cause."""
     found = min(changes(sent, read), key=lambda change: change[2] == ALL_SET, default=None)
-    # Without positions, a warning comes only once.
+    # Leave out list positions, so that the same warning is not repeated for each item.
     place = ".".join(of for of in found[0].split("/")[1:] if not of.isdigit()) if found else ""
     return found and f"{f'the field {place}' if place else 'a value'} of type {type(found[1]).__name__} {found[2]}"
 
@@ -256,7 +256,9 @@ def dump_noted(what: str, codec: Codec, value: Any, notes: Notes, room: int) -> 
 
 
 def dump_value(what: str, codec: Codec, value: Any) -> Encoded:
-    """Results, steps and signals have no headers, so their notes are a parameter of their content type."""
+    """Encodes a result, a step's value or a signal. These have no headers, so their notes become a parameter of the
+    content type.
+    """
     if AS_IS.get(type(value)) is codec.dump:
         return encoded(value, what)
     sent, notes = dump_noted(what, codec, value, Notes(), _TYPE_ROOM)

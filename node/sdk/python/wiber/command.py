@@ -69,7 +69,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _loaded(load: Load, queues: str | None) -> list[Worker]:
-    """Runs in the parent and in each child."""
+    """Loads the workers. Runs in the parent and in each child process."""
     workers = list(dict.fromkeys(load()))
     if not log.hasHandlers():
         logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
@@ -107,7 +107,7 @@ def _configure(worker: Worker, options: Mapping[str, Any]) -> None:
 
 
 def _bound_exit(status: int) -> None:
-    """Python's exit waits for the program's own threads, and for its exit functions."""
+    """Limits how long the exit may take, because Python waits for the program's own threads and exit functions."""
     is_exiting = threading.Event()
 
     def end_soon() -> None:
@@ -119,7 +119,8 @@ def _bound_exit(status: int) -> None:
         finally:
             os._exit(status)
 
-    # The functions of `atexit` run only after that wait.
+    # Use the private hook of `threading`, because the functions of `atexit` run only after Python has waited for the
+    # threads.
     threading._register_atexit(is_exiting.set)  # type: ignore[attr-defined]
     threading.Thread(target=end_soon, daemon=True).start()
 

@@ -33,9 +33,10 @@ def published(first: bytes, messages: Sequence[Message], ids: Sequence[str] = ()
 
 
 class Finish:
-    """Ends a job with its result as a further message. A result that cannot be stored must not repeat the job.
+    """Ends a job, and stores its result as a further message. A result that cannot be stored must not make the job
+    run again.
 
-    A text in the place of `result` says why the handler's value cannot be sent.
+    If `result` is a text, it says why the handler's value cannot be sent.
     """
 
     def __init__(self, job: Record, result: Encoded | str | None) -> None:
@@ -177,7 +178,7 @@ async def retry(cluster: Cluster, job: JobRef) -> bool:
 
 
 async def delayed(cluster: Cluster, queue: str, limit: int) -> list[Any]:
-    """Lists delayed jobs, whose keys the cluster does not tell."""
+    """Lists delayed jobs. The cluster does not report their keys."""
     answer = await cluster.ask(line("DELAYED", queue, limit=limit))
     return [{"id": job["id"], "key": None} for job in answer.document]
 
@@ -194,7 +195,7 @@ async def schedule_owner(cluster: Cluster, name: str) -> str | None:
 
 
 async def schedule_target(cluster: Cluster, queue: str, name: str, job_name: str | None) -> dict[str, object]:
-    """Returns the options that give a schedule to a queue. Raises if that would take it from another one."""
+    """Returns the options that assign a schedule to a queue. Raises if another queue has a schedule of that name."""
     if (owner := await schedule_owner(cluster, name) or queue) != queue:
         raise needs_upgrade(f"{owner} has a schedule {name}, so choose another name. Using it twice")
     return {"topic": queue, "header": job_name and f"{JOB_NAME}={job_name}"}

@@ -130,7 +130,8 @@ class Connection:
                 raise Denied("unauthorized: this node has no users") from None
             if not re.search(r"\b(AUTH|auth)\b", str(error).removeprefix(self.address)):
                 raise
-        # The server's answer quotes the login. Out here, that error does not become the context of this one.
+        # Raise outside of the `except` block, so that the server's answer, which quotes the login, does not become this
+        # error's context.
         raise NodeFailed(f"{self.address}: the answer is not that of a node; is this the client port?")
 
     async def take_name(self) -> None:
@@ -158,7 +159,8 @@ class Connection:
     def send(self, commands: bytes, count: int = 1) -> asyncio.Future[Answer | None]:
         """Sends commands. The result is None if the connection ends before their answer.
 
-        While earlier commands wait for their answers, those of one turn of the loop leave in one write.
+        While earlier commands wait for their answers, all commands from one iteration of the event loop are sent
+        in one write.
         """
         loop = self.closed.get_loop()
         answered: asyncio.Future[Answer | None] = loop.create_future()

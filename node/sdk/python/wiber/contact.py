@@ -1,4 +1,6 @@
-"""Tells a node which jobs have reached a worker, so that it can tell a blocked handler from a frozen process."""
+"""Confirms to a node which jobs have reached a worker, so that the node can distinguish a blocked handler from a
+frozen process.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,9 @@ def moment() -> tuple[float, float]:
 
 
 def age_of(earlier: tuple[float, float]) -> float:
-    """Returns the seconds since a `moment`. Only the wall clock goes on while the machine is suspended."""
+    """Returns the seconds since a `moment`. It also uses the wall clock, the only one that runs while the machine
+    is suspended.
+    """
     return max(threads.now() - earlier[0], _date() - earlier[1])
 
 
@@ -37,7 +41,10 @@ class Contact:
         self._ran = moment()
 
     def confirm(self) -> None:
-        """Call it before a handler can block the interpreter. The refusal of an older node does no harm."""
+        """Confirms the received jobs to the node. Call it before a handler can block the interpreter.
+
+        An older node refuses the command, which does no harm.
+        """
         now = threads.now()
         if now - self._confirmed >= _CONFIRMED_SECONDS:
             self._confirmed = now
@@ -45,7 +52,9 @@ class Contact:
             self._connection.write()
 
     def has_stalled(self) -> bool:
-        """Returns whether the worker has just been frozen or blocked, so that a job may have gone to another one."""
+        """Returns whether the worker has just been frozen or blocked, so that a job may have gone to another
+        worker.
+        """
         now = threads.now()
         if age_of(self._ran) > STALL_SECONDS:
             self._doubts_until = now + STALL_SECONDS

@@ -43,10 +43,11 @@ class Declarations:
         return declaration in self._known
 
     async def ensure(self, declaration: bytes, trust: float | None = None) -> None:
-        """Declares a queue, unless that is done.
+        """Declares a queue, unless it is declared already.
 
-        With `trust`, also checks that the queue still exists, unless the last check is younger. A `PUBLISH` needs that,
-        because it would create a topic that keeps done jobs.
+        With `trust`, also checks that the queue still exists, unless the last check was less than `trust`
+        seconds ago. A `PUBLISH` needs that check, because on a deleted queue it would create a plain topic that
+        keeps done jobs.
         """
         known = self._known.get(declaration)
         declared = self._known[declaration] = known or _Declared()
@@ -105,6 +106,7 @@ class Declarations:
                 await self._send(declaration)
             declared.checked = threads.now()
         except Denied as error:
-            # The list also leaves out a queue to which the user may only publish.
+            # Only warn, because the queue may still exist: the list of queues also leaves out a queue to which the user
+            # may only publish.
             log.warning("the queue %s was deleted or changed, and cannot be declared: %s", queue, error)
             declared.checked = math.inf

@@ -68,7 +68,7 @@ class Restarted(WiberError):
 
 
 class Skipped(WiberError):
-    """Records were deleted before the subscription came to them. It can go on."""
+    """Records were deleted before the subscription reached them. The subscription can go on."""
 
 
 class JobFailed(WiberError):
@@ -86,7 +86,7 @@ class JobCancelled(WiberError):
 
 
 class JobLost(WiberError):
-    """A limit has deleted the job. In a handler: the job is no longer this worker's, and may run elsewhere."""
+    """A limit has deleted the job. In a handler: the job no longer belongs to this worker, and may run elsewhere."""
 
 
 class ResultMissing(WiberError):
@@ -98,7 +98,7 @@ class TimedOut(WiberError, TimeoutError):
 
 
 class WorkerStopped(WiberError):
-    """In a handler: the worker's grace time is over. The job goes back, and this attempt does not count."""
+    """In a handler: the worker's grace time is over. The job returns to the queue, and this attempt does not count."""
 
 
 class JobCrashed(WiberError):
@@ -138,7 +138,7 @@ class InvalidData(Reject):
 
 
 def of_other_version(text: str) -> InvalidData:
-    """Returns an error that only fails the attempt, because another version of the program may take the data."""
+    """Returns an error that only fails the attempt, because another version of the program may accept the data."""
     error = InvalidData(text)
     error._is_final = False
     return error

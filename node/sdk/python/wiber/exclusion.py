@@ -16,7 +16,7 @@ async def _record_of(cluster: Cluster, job: Record) -> JobFields:
 
 
 async def excludes_others(cluster: Cluster, job: Record) -> bool:
-    """Returns whether the job's answer may start another job that must not run beside it."""
+    """Returns whether answering this job may start another job that must not run at the same time."""
     try:
         queues = (await cluster.ask(line("QUEUES", name=job.topic))).document if job.key else []
         if any(queue["order"] == "key" for queue in queues):
@@ -24,7 +24,7 @@ async def excludes_others(cluster: Cluster, job: Record) -> bool:
         if not await cluster.has_records():
             return False
         record = await _record_of(cluster, job)
-        # The record of a purged job does not show its name.
+        # Assume a unique name if the job has no data, because the record of a purged job does not show its name.
         return bool(record.get("unique")) or record.get("base64", record.get("text")) is None
     except WiberError as error:
         log.debug("cannot find out whether other jobs wait for the job %s: %s", job.id, error)
@@ -32,7 +32,7 @@ async def excludes_others(cluster: Cluster, job: Record) -> bool:
 
 
 async def warn_of_dropped_successor(cluster: Cluster, job: Record, title: str, messages: Sequence[Message]) -> None:
-    """Log format 5 takes a job that a step enqueues under its own job's unique name for a duplicate."""
+    """Warns if a step enqueues a job under its own job's unique name. Log format 5 drops such a job as a duplicate."""
     own = [of.terms for of in messages if of.topic == job.topic and b" --on-duplicate " not in of.terms]
     names = [unquote(terms.split()[1]) for terms in own if terms.startswith(b" --unique ")]
     try:

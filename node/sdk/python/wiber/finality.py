@@ -1,4 +1,4 @@
-"""Finds the errors after which another attempt would be in vain, or would repeat the function of a step."""
+"""Recognises the errors after which another attempt would be useless, or would repeat the function of a step."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def own_causes(error: BaseException) -> Iterator[WiberError]:
-    """Gives the library's errors among this one, its causes, and the members of its groups."""
+    """Yields the library's errors among `error`, its causes, and the members of its exception groups."""
     return (cause for cause in _causes(error) if isinstance(cause, WiberError))
 
 

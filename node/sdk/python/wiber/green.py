@@ -1,8 +1,8 @@
 """Runs the library's event loops under gevent.
 
-There a thread is a greenlet, but asyncio notes the running loop for the whole system thread. All other greenlets would
-see it: Django would refuse their queries, and `asyncio.run` would fail. So each switch of greenlets swaps that note.
-From Python 3.14 on, the same holds for the running task.
+Under gevent, a thread is a greenlet, but asyncio records the running loop for the whole system thread. All other
+greenlets would see that loop: Django would refuse their queries, and `asyncio.run` would fail. So each switch of
+greenlets swaps the recorded loop. From Python 3.14 on, the same holds for the running task.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ class Greenlets:
         self._seen[sys.modules["gevent"].spawn(serve)] = None, None
 
     def kill(self) -> None:
-        """Unlike threads, greenlets go on in a forked child."""
+        """Kills the greenlets after a fork. Unlike threads, they would keep running in the child."""
         for greenlet in self._seen.keys() - {None}:
             greenlet.kill(block=False)
 

@@ -35,7 +35,7 @@ else:
 
 
 class JobHandle(Generic[T_co]):
-    """Names a job. Another program gets the same with `Queue.job(id)`."""
+    """Refers to a job. Another program can get a handle for the same job with `Queue.job(id)`."""
 
     #: The step that has enqueued the job, and stores it.
     _step: Step | None = None
@@ -60,7 +60,7 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def aget(self) -> JobRecord | None:
-        """Returns the job's record, or `None` for a job that the cluster does not know, or no longer."""
+        """Returns the job's record, or `None` if the cluster does not know the job or has deleted it."""
         job = await self._ask("")
         return record_of(job) if job else None
 
@@ -68,7 +68,7 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def astate(self) -> State | None:
-        """Returns `None` for a job that the cluster does not know, or no longer.
+        """Returns the job's state, or `None` if the cluster does not know the job or has deleted it.
 
         A sleeping job counts as "retrying" here. The record from `get` says "sleeping".
         """
@@ -115,7 +115,7 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def aretry(self) -> bool:
-        """Runs a delayed or retrying job now, and a dead one again. Returns whether it has done so."""
+        """Runs a delayed or retrying job now, and runs a dead job again. Returns whether it has done so."""
         if not await self._client._cluster.has_records(asks_again=True):
             return await compat.retry(self._client._cluster, self._job)
         return bool((await self._ask(" --retry")).get("count"))
@@ -135,7 +135,8 @@ class JobHandle(Generic[T_co]):
         try:
             steered = await self._ask(" --cancel")
         except Denied as error:
-            # With the older verbs, `publish` and `subscribe` are enough to cancel a plain delayed message.
+            # Fall back to the older commands, with which the rights `publish` and `subscribe` are enough to cancel a
+            # plain delayed message.
             try:
                 return await compat.cancel(self._client._cluster, copy.copy(self._job))
             except Denied:
@@ -209,7 +210,7 @@ class JobHandle(Generic[T_co]):
         return job
 
     def _keep_to(self, job: JobFields) -> None:
-        """Makes the handle name this job, also when its id is used again."""
+        """Pins the handle to this job, even if a later job reuses its id."""
         if "serial" in job:
             self._job = JobRef(self.queue, self.id, self._client._cluster.id, job["serial"], job.get("offset"))
 

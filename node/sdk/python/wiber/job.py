@@ -70,7 +70,9 @@ class Job(Record):
             raise self.stopped
 
     def sleep(self, time: Seconds) -> None:
-        """Like `time.sleep`, but raises as soon as the handler should stop. A pause by `wait` holds no worker."""
+        """Like `time.sleep`, but raises as soon as the handler should stop. To pause without occupying a worker,
+        use `wait`.
+        """
         self._signalled.wait(seconds(time))
         self.check()
 
@@ -173,7 +175,7 @@ class Job(Record):
 
         It returns at once, so `async` handlers call it, too. The newest report is stored about once a second.
         """
-        # A sum of fractions can be a little above 1.
+        # Round first, because a sum of fractions can be a little above 1.
         if not 0 <= (rounded := round(float(fraction), 6)) <= 1:
             raise ValueError(f"progress is a number from 0 to 1, not {fraction!r}")
         cut = (text or "").encode(errors="replace")[:_MAX_PROGRESS_BYTES].decode(errors="ignore")
@@ -222,7 +224,9 @@ class Job(Record):
             self._notify()
 
     def _verdict(self, error: BaseException) -> BaseException:
-        """Returns what a handler's error counts as. Of the reasons to stop it, only `max_run` is its own failure."""
+        """Returns the error that counts for the attempt. If the handler was stopped, only exceeding `max_run`
+        counts as its own failure.
+        """
         if not self.stopped:
             return error
         if isinstance(self.stopped, TimedOut | WorkerStopped) and (unstored := [*(self._unstored or {}).values()]):

@@ -66,7 +66,8 @@ class Journal:
         if self._cluster.is_older and not await self._cluster.has_records(asks_again=True):
             raise needs_upgrade(f"job.{wanted.kind}")
         async with self._reading:
-            # If the job has come back during this run, another worker may have stored further steps.
+            # Read the steps again if the job was redelivered during this run, because another worker may have stored
+            # further steps.
             while receipt := self._lease.unread_steps:
                 await self._load()
                 if self._lease.unread_steps == receipt:
@@ -94,7 +95,9 @@ class Journal:
         raise self._end(JobLost("the job was deleted while it ran"))
 
     async def _store(self, write: Write) -> str:
-        """Stores a step whose function has run. No refusal may lead to another attempt, which would repeat it."""
+        """Stores a step whose function has run. A refusal must not lead to another attempt, which would run the
+        function again.
+        """
         job, messages, unclear = self._job, list(write.messages), 0
         title = f"the step {write.name!r} of {job._title}"
         job._unstored = self._unstored
@@ -122,7 +125,10 @@ class Journal:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _write_staying(self, write: Write) -> str:
-        """A job with a unique name or a key must not sleep yet. A cancellation would free them during its `finally`."""
+        """Writes a wait or a join, but keeps a job with a unique name or a key from sleeping yet.
+
+        Otherwise a cancellation would free the name and the key while the handler's `finally` blocks still run.
+        """
         if self._cluster not in _KNOW_STAY:
             if await self._ask(lambda _: b"FORMAT\n") < _STAY_FORMAT:
                 return await self._write(write)
@@ -144,7 +150,8 @@ class Journal:
         options |= {"type": content_type, **_progress_options(write.progress), "with": len(write.messages) or None}
         rest = joined(body + b"\n", [message.encode(message.id) for message in write.messages])
         if write.may_sleep:
-            # The job can wake and come back before the answer does. That delivery needs a run of its own.
+            # Stop accepting new receipts: the job can wake and be redelivered before this answer arrives, and that
+            # delivery needs a run of its own.
             lease.takes_receipts = False
         try:
             answer: str = await self._ask(
@@ -158,7 +165,7 @@ class Journal:
             if write.kind == "join" and refusals.is_id_taken(error):
                 error._is_final = refusals.repeats_id(self._job, write.messages)
             if error.code == "usage":
-                # A restore can have brought back older nodes.
+                # Forget that the cluster supports `stay`, because a restore may have brought back older nodes.
                 _KNOW_STAY.discard(self._cluster)
             if error.code != "other_children":
                 raise
@@ -169,7 +176,9 @@ class Journal:
                 lease.takes_receipts = not (lease.exit or self._job.stopped or self._job._has_ended)
 
     async def _ask(self, command: Callable[[str], bytes], write: Write | None = None) -> Any:
-        """Waits through an outage, because a step whose value is given up runs again."""
+        """Sends a command, and keeps retrying through an outage, because a step whose value is not stored would run
+        again.
+        """
         job, needs, has_waited = self._job, needs_of(write.messages if write else ()), False
         fails_at = refusals.FULL_DISK if write and write.kind == "step" else None
         while not self._lease.task.done():
@@ -205,7 +214,9 @@ class Journal:
         raise self._end(JobLost("the job is no longer this worker's, and may run elsewhere"))
 
     async def _has_slept(self, receipt: str) -> bool:
-        """Returns whether the receipt has expired by a copy of the request, whose answer was lost."""
+        """Returns whether the receipt has expired because an earlier copy of the request, whose answer was lost,
+        put the job to sleep.
+        """
         try:
             answer = await self._cluster.ask(line("RECEIPT", self._job.topic, GROUP, receipt=receipt), reads=True)
         except WiberError as error:
@@ -214,13 +225,13 @@ class Journal:
         return bool(answer.document == "deferred")
 
     def _end(self, reason: WiberError) -> WiberError:
-        """Stops the run, so that no further step begins. Returns the first reason for that."""
+        """Stops the run, so that no further step begins. Returns the first reason for which the run was stopped."""
         self._lease.takes_receipts = False
         self._job._stop(reason)
         return self._job.stopped or reason
 
     async def _write_progress(self, request: WriteProgress) -> bool:
-        """A report that fails must not fail its job."""
+        """Stores a progress report. A failed report must not fail the job."""
         job, options = self._job, _progress_options(request.progress)
         command = line("STEP", job.topic, 0, receipt=self._lease.receipt, **options, last=request.is_last) + b"\n"
         try:

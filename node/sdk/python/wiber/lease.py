@@ -57,7 +57,8 @@ class Lease:
         self._shift, self._cluster, self._stopping = shift, shift.cluster, shift.stopping
         self.job, self._name, task = job, job._title, shift.worker._task_of(job)
         self.max_run = task.max_run if task and task.max_run else shift.worker.max_run
-        # A job from a schedule or another program lacks the task's limit, so the cluster would go by the queue's.
+        # Enforce the task's limit here if the job lacks it, as a job from a schedule or another program does. The
+        # cluster would apply the queue's limit.
         limit = task.max_deliveries if task and "job-max-deliveries" not in job.headers else None
         self._rejects = bool(limit and job.attempt >= limit)
         if self._rejects:
@@ -120,7 +121,9 @@ class Lease:
         self._shift.forget(self)
 
     async def _fall_asleep(self, journal: Journal) -> None:
-        """Ends a delivery that has outlasted its wait or join. If that is over by now, the job runs again."""
+        """Ends a delivery that was kept open after its wait or join began. If the wait or join is over by now, the
+        job runs again.
+        """
         try:
             await journal.sleep()
         except WiberError as error:
@@ -142,7 +145,9 @@ class Lease:
                 self._deadline = threads.spawn(self._limit(*self._running))
 
     async def _may_start(self) -> bool:
-        """Asks the cluster if the job can have gone to another worker, on its way or while it waited for a place."""
+        """Returns whether the job may start. Asks the cluster if the job was delayed, in transit or waiting for a
+        free slot, for so long that another worker may have it.
+        """
         job, patience = self.job, STALL_SECONDS
         while not (self._stopping.is_set() or job.stopped):
             receipt, asked = self.receipt, moment()
@@ -150,7 +155,8 @@ class Lease:
                 return True
             try:
                 await self._cluster.ask(line("EXTEND", job.topic, GROUP, receipt=receipt))
-                # The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
+                # Check the age again, because the process can also freeze before it reads this answer. Double the
+                # allowed age, so that a slow cluster does not prevent the start.
                 self._confirmed, patience = asked, 2 * patience
             except WiberError as error:
                 log.debug("cannot extend %s before its start: %s", self._name, error)
@@ -161,7 +167,9 @@ class Lease:
         return False
 
     async def _work(self) -> Ended:
-        """Returns an error if the job must be given back. The node holds a job without an answer for `max_run`."""
+        """Runs the handler. Returns an error if the job must be given back. The node waits `max_run` for the job's
+        answer.
+        """
         try:
             async with self._shift.places:
                 if not (running := await self._start()):
@@ -208,7 +216,7 @@ class Lease:
         threads.settle(over, None)
 
     async def _abandon(self, running: Running) -> Ended:
-        """Deals with a handler that has not followed its signal."""
+        """Deals with a handler that has not stopped after it was told to."""
         job, shift = self.job, self._shift
         job._has_ended = True
         if running.kill:
@@ -217,7 +225,8 @@ class Lease:
             await running.ended
         elif running.awaits_loop:
             job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
-            # A program whose own loop is blocked can do nothing about the worker's end, and may recover.
+            # Do not fail the worker if the program's own loop is only blocked: the program could not react to that, and
+            # the loop may recover.
             if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
                 shift.fail(str(job.stopped))
         elif not isinstance(job.stopped, WorkerStopped):
@@ -243,11 +252,13 @@ class Lease:
                 except WiberError as error:
                     log.debug("cannot extend %s: %s", self._name, error)
                     if isinstance(error, Refused) and error.code == "cancelled":
-                        # Further extensions keep its key and its unique name until the handler has ended.
+                        # Stop the handler, but keep extending the job, so that it keeps its key and its unique name
+                        # until the handler has ended.
                         job._stop(JobCancelled("the job was cancelled"))
                         await self._kill_if_asked()
                         continue
-                    # The next pause gives a new delivery the time to arrive.
+                    # Only remember that the receipt has expired. The next pause gives a redelivery of the job time to
+                    # arrive.
                     expired = receipt if refusals.ends_delivery(error, job.topic) else None
 
     async def _kill_if_asked(self) -> None:
@@ -331,7 +342,7 @@ class Lease:
                 await self._cluster.ask(command, older=older)
                 return
             except Refused as error:
-                # An older node does not know the option.
+                # If an older node does not know the option that names the join, answer again without it.
                 if not (error.code == "usage" and isinstance(answer, Failure) and answer.join):
                     raise
                 answer.join = None

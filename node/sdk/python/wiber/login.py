@@ -1,4 +1,6 @@
-"""Keeps a password out of every text, and off the network unless the node can take it in no other way."""
+"""Keeps a password out of all logs and errors, and sends it unencrypted only if the node accepts it in no other
+way.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ _NO_LOGIN = "the node offers TLS, so this client works without a login; set WIBE
 
 
 class Secret(bytes):
-    """Bytes that neither a debugger nor the report of an error shows."""
+    """Bytes that are hidden from debuggers and error reports."""
 
     def __repr__(self) -> str:
         return "<secret>"
@@ -53,7 +55,8 @@ async def open_plain(connect: Callable[[str], Awaitable[Streams]], host: str, lo
     if answer.startswith(b"ERR unauthorized") and not is_needed:
         raise Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA")
     if not is_needed:
-        # The node lets this machine in without a login. A login would still limit the client to its user's rights.
+        # The node accepts this machine without a login. Still check whether to log in, because that limits the client
+        # to its user's rights.
         answer = await _answer(await connect(peer), b" ".join(login.split()[:2]) + b"\n")
         if answer.startswith(b"ERR unknown"):
             raise Denied("unauthorized: this node has no users")

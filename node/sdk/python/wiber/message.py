@@ -163,7 +163,9 @@ class JobOptions(Options, total=False):
 
 
 class Call(NamedTuple):
-    """The call of a task that is becoming a job. It goes around overridden methods, which may copy the data."""
+    """The call of a task that is becoming a job. It is passed in a context variable, to bypass overridden methods,
+    which may copy the data.
+    """
 
     task: str
     notes: str
@@ -173,7 +175,11 @@ CALL: ContextVar[Call | None] = ContextVar("wiber call", default=None)
 
 
 def _masked(text: bytes, name: str | None, body: bytes) -> bytes:
-    """Masks notes, or unmasks them. A program may copy a trace header, so they are unreadable without their job's data."""
+    """Masks or unmasks the notes with a hash of the job's name and data.
+
+    The notes travel in a trace header, which a program may copy. The mask makes them unreadable with any other
+    job.
+    """
     mask = hashlib.shake_256(f"{name}\n".encode() + body).digest(len(text))
     return (int.from_bytes(text, "big") ^ int.from_bytes(mask, "big")).to_bytes(len(text), "big")
 
@@ -202,7 +208,9 @@ def encoded(data: Any, what: str) -> Encoded:
 
 
 def _text_in(body: bytes) -> str:
-    """A node sends a large text with many control characters only in Base64. Other bytes have no text."""
+    """Returns the text in a body that came as Base64. A node sends a large text with many control characters in
+    that form. Other bytes have no text.
+    """
     try:
         return body.decode()
     except UnicodeDecodeError:
@@ -299,13 +307,13 @@ class Message:
 
     @property
     def size(self) -> int:
-        """About the bytes that it takes in a batch, without its id."""
+        """The approximate size of the message in a batch, in bytes, without its id."""
         return len(self.body) + len(self._options) + len(self.terms)
 
     def encode(self, id: str | None, is_published: bool = False, is_sole: bool = False) -> bytes:
-        """Returns its command. That of a job is `ENQUEUE`, unless it `is_published`.
+        """Returns the message's command. For a job that is `ENQUEUE`, unless `is_published` is set.
 
-        If a job `is_sole`, its duplicate refuses the batch.
+        If `is_sole` is set, a duplicate of the job makes the cluster refuse the whole batch.
         """
         words = f"{self.topic} {len(self.body)}{f' --id {id}' if id else ''} ".encode() + self._options
         if is_published or not self.declaration:
@@ -316,20 +324,23 @@ class Message:
 
 @validating
 def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data: Any, options: JobOptions) -> Message:
-    """Its headers are the same on each log format, so that a repeat after the switch is a duplicate."""
+    """Returns the message of a job. Its headers are the same in each log format, so that a retry after a switch of
+    the format is still a duplicate.
+    """
     refuse_others(options, JobOptions.__optional_keys__, "a job")
     rest: dict[str, Any] = {name: value for name, value in options.items() if name in Options.__optional_keys__}
     rest["headers"] = {**({RESULT_TTL: str(keep_result_ms)} if keep_result_ms else {}), **(rest.get("headers") or {})}
     if name := label(options.get("name"), "the name of a job"):
         rest["headers"][JOB_NAME] = name
     if (call := CALL.get()) and call.task == name:
-        # A handler may pass on the headers of its own job.
+        # Remove the library's own headers, because a handler may pass on the headers of its own job.
         headers = rest["headers"] = tracing.without_own(rest["headers"])
         headers.pop(JOB_CALL, None)
         if call.notes and rest.get("id") is None:
             headers[JOB_CALL] = call.notes
         elif call.notes:
-            # Only trace headers may differ in a repeat, which can come from a producer that writes other notes, or none.
+            # With a given id, put the notes into the trace header. Only trace headers may differ between duplicates,
+            # and a duplicate can come from a producer that writes other notes, or none.
             text = _MARK + base64.urlsafe_b64decode(f"{call.notes}==")
             own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)

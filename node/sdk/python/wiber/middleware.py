@@ -34,7 +34,9 @@ class Middleware:
     """
 
     def enqueue(self, job: NewJob) -> Iterator[None]:
-        """Surrounds an enqueue, in the caller's thread. For a job of a batch, it surrounds only the making of it."""
+        """Surrounds an enqueue, in the caller's thread. For a job in a batch, it surrounds only the creation of the
+        message.
+        """
         yield
 
     def attempt(self, job: Job) -> Iterator[None]:
@@ -58,7 +60,9 @@ used: tuple[dict[str, Any], ...] = ()
 
 
 def use(middleware: Middleware) -> Callable[[], None]:
-    """Adds middleware for all queues of this process, inside of the earlier ones. Returns a function that removes it."""
+    """Adds middleware for all queues of this process. It runs inside the middleware that was added earlier. Returns
+    a function that removes it.
+    """
     global used
     methods = {}
     for name in _METHODS:
@@ -85,7 +89,9 @@ def use(middleware: Middleware) -> Callable[[], None]:
 
 
 def signature_of(function: Callable[..., object], **options: Any) -> inspect.Signature:
-    """Does not evaluate the annotations, which may name later classes."""
+    """Returns a function's signature without evaluating the annotations, which may name classes that are defined
+    later.
+    """
     if sys.version_info >= (3, 14):
         import annotationlib
 

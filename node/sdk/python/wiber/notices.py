@@ -1,4 +1,4 @@
-"""Warns of calls that succeed, but change a value on its way."""
+"""Warns of calls that succeed, but deliver a different value than was sent."""
 
 import functools
 import logging
@@ -44,7 +44,9 @@ def change_in(value: Any) -> str | None:
 
 
 def with_unit(rate: str | None) -> str | None:
-    """A node takes a bare period as milliseconds, but this library's times are seconds."""
+    """Adds the unit to a rate's period if it has none. A node would read a bare number as milliseconds, but this
+    library's times are seconds.
+    """
     if not re.fullmatch(r"\d+/\d+", bare := str(rate).replace(" ", "")):
         return rate
     warn_once(f'the period of the rate "{bare}" has no unit, and counts as seconds; write "{bare}s" or "{bare}ms"')

@@ -2,7 +2,7 @@
 
 use wiber_sim::run::{Plan, catch_panics, restored};
 
-/// `./dev trials` runs 200.
+/// The number of seeds. `./dev trials` runs 200.
 const SEEDS: u64 = 20;
 
 #[test]

@@ -13,7 +13,8 @@ use wiber_sim::{clients::Wire, run::healthy};
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// A read waits for room in the output budget between its check and its first page.
+/// Between its permission check and its first page, a read may wait for space in the output budget. A stream can be
+/// created in that gap.
 #[test]
 fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_first_page() {
     let outcome = healthy(1, 1, async |cluster| {

@@ -65,8 +65,8 @@ fn messages(host: &Host) -> Option<u64> {
     Some(host.replica()?.state().topics.high_watermark("t"))
 }
 
-/// A node has `count` messages of `bytes` each, ends as `end` says, and misses as many again. It returns to a leader
-/// that does not know where its log ends.
+/// Runs a catch-up scenario. A node stores `count` messages of `bytes` each, stops as `end` says, and misses as many
+/// messages again. It then returns to a leader that does not know where the node's log ends.
 fn catch_up(
     bytes_per_s: u64,
     (count, bytes): (u64, u64),

@@ -47,7 +47,8 @@ async fn fill(cluster: &Cluster) {
     }
 }
 
-/// Each of these messages fills an index segment, so that checkpoints fall into the purge.
+/// Publishes messages during the purge. Each fills an index segment, so that checkpoints are written in the middle of
+/// the purge.
 async fn publish_meanwhile(cluster: &Cluster) {
     loop {
         insist(cluster, &format!("PUB other {}", "x".repeat(13_000)), "").await;

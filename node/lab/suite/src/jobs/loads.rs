@@ -159,7 +159,7 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
 }
 
 impl Load<'_> {
-    /// The members of an empty queue join here, so that joining is not timed.
+    /// Opens the connections. If the queue starts empty, the members also join here, so that joining is not timed.
     async fn connect(&self, roles: &[Role]) -> anyhow::Result<Vec<(Role, TcpStream)>> {
         let mut sockets = Vec::new();
         for role in roles {

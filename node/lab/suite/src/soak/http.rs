@@ -83,7 +83,7 @@ pub(super) fn clients(round: &Round<'_>) -> anyhow::Result<()> {
             UPGRADE,
             "",
         )?;
-        // A member that joined after the cleanup would make the group again.
+        // Wait until the member has joined, because joining after the cleanup would create the group again.
         await_text(&mut member, "\"connected\"")?;
         ask(port, &format!("GET /api/topics/{topic}/records"), "")?;
         ask(port, &format!("GET /api/topics/{topic}/groups"), "")?;

@@ -129,7 +129,7 @@ pub(crate) fn imports(root: &Path) -> Imports {
     imports
 }
 
-/// Returns the modules of one circle, with the first one again at the end.
+/// Returns the modules of one import cycle, with the first module repeated at the end.
 pub(crate) fn circle(mut imports: Imports) -> Option<Vec<String>> {
     loop {
         let leaves: Imports = imports.extract_if(.., |_, others| others.is_empty()).collect();
@@ -140,7 +140,7 @@ pub(crate) fn circle(mut imports: Imports) -> Option<Vec<String>> {
             others.retain(|other| !leaves.contains_key(other));
         }
     }
-    // Each module that is left names another one that is left.
+    // Every remaining module imports another remaining module, so following the imports must lead into a cycle.
     let mut way = vec![imports.keys().next()?.clone()];
     loop {
         let next = imports[way.last()?].first()?.clone();

@@ -28,7 +28,7 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The imports in `node/broker` that may close a circle, because two types are defined by each other.
+/// The imports in `node/broker` that may form a cycle, because two types are defined in terms of each other.
 const RECURSIVE_TYPES: [(&str, &str); 2] = [
     // `openraft` wants a configuration that names the type of the entries, and entries that use the configured types.
     ("raft::types", "raft::entry"),
@@ -95,7 +95,8 @@ fn a_layer_of_the_consumers_uses_only_those_below_it() {
     }
 }
 
-/// The modules of `node/src` that are no port. So a new module counts as a port until somebody says otherwise.
+/// The modules of `node/src` that do not implement a protocol (a port). A new module counts as a port until it is
+/// listed here.
 const NO_PORTS: [&str; 11] = [
     "free_space",
     "lib",
@@ -127,8 +128,8 @@ fn no_port_imports_another_port() {
     }
 }
 
-/// Whoever has a `Broker` can open a session with all rights. Only the assembly of the node, the gate and the port for other
-/// nodes have one.
+/// Code that has a `Broker` can open a session with all rights. So only the code that assembles the node, the gate and
+/// the port for other nodes may have one.
 #[test]
 fn a_port_for_clients_gets_only_sessions() {
     let files = rust_files(&root().join("node/src"));
@@ -139,7 +140,7 @@ fn a_port_for_clients_gets_only_sessions() {
         let inner = inner.to_string_lossy();
         let module = inner.split(['/', '.']).next().unwrap_or_default();
         let is_port = module != "peer" && !NO_PORTS.contains(&module);
-        // `pipes.rs` is the assembly for the simulation.
+        // `pipes.rs` is exempt, because it assembles the NATS port for the simulation.
         is_port && !inner.ends_with("tests.rs") && inner != "nats/pipes.rs"
     });
     let mut count = 0;

@@ -26,7 +26,11 @@ class Connections(middleware.Middleware):
 
     @contextmanager
     def _lent_caches(self) -> Iterator[None]:
-        """Django keeps its caches in the context, which is new in each attempt. So each would connect again."""
+        """Reuses cache connections across attempts.
+
+        Django keeps its caches in the context, which is new in each attempt. Without this, each attempt would
+        connect again.
+        """
         try:
             lent = self._spare.pop()
         except IndexError:
@@ -37,7 +41,7 @@ class Connections(middleware.Middleware):
         try:
             yield
         except Exception:
-            # A broken connection may be the cause.
+            # Close the caches, because a broken connection may have caused the error.
             close_caches()
             raise
         finally:
@@ -63,7 +67,9 @@ class Connections(middleware.Middleware):
 
 
 def _create_outbox(using: str, **_: object) -> None:
-    """With `pytest --no-migrations`, Django creates only the tables of models."""
+    """Creates the outbox's tables for tests. With `pytest --no-migrations`, Django creates only the tables of
+    models.
+    """
     is_unmigrated = MigrationLoader.migrations_module("wiber")[0] is None
     if is_unmigrated and connections[using].vendor in NOW_MS and router.allow_migrate(using, "wiber"):
         create_table(connections[using])
@@ -77,5 +83,5 @@ class WiberConfig(AppConfig):
         if not HAS_TASKS:
             checks.register(lambda app_configs, **_: [problem for entry in entries() for problem in entry.check()])
         middleware.use(Connections())
-        # It goes outermost, because the application's middleware may use the database.
+        # Move this middleware to the outermost position, because the application's middleware may use the database.
         middleware.used = middleware.used[-1], *middleware.used[:-1]

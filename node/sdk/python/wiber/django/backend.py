@@ -33,7 +33,9 @@ def _priority_of(task: AnyTask) -> int:
 
 
 def message(task: AnyTask, /, *args: Any, **kwargs: Any) -> Message:
-    """Returns a call of a Django task for `job.join` or `job.enqueue`. It has no time stamp, so all runs make the same."""
+    """Returns a call of a Django task for `job.join` or `job.enqueue`. It has no time stamp, so it is the same in
+    every run.
+    """
     if not isinstance(backend := task.get_backend(), Backend):
         raise TypeError(f"the backend {task.backend!r} of {task.module_path} is not wiber.django.Backend")
     return backend.queue(task.queue_name).message(
@@ -73,7 +75,8 @@ class Backend(Entry, BaseTaskBackend):
             name=task.module_path,
             priority=_priority_of(task),
             at=task.run_after,
-            # An id may appear in a URL, so it must not tell the next one. Those of an outbox are random already.
+            # Use a random id, because an id may appear in a URL and must not reveal the next one. An outbox makes
+            # random ids by itself.
             id=None if self.outbox else os.urandom(12).hex(),
             tx=connections[self.outbox] if self.outbox else None,
         )
@@ -86,7 +89,7 @@ class Backend(Entry, BaseTaskBackend):
         if not found or (self.queues and found[1] not in self.queues):
             raise TaskResultDoesNotExist(result_id)
         queue, id = found.groups()
-        # A row leaves the outbox after its job is stored, so this order misses none.
+        # Look in the outbox first. A row leaves the outbox only after its job is stored, so this order misses no job.
         record = self._unrelayed(queue, id) or self.queue(queue).job(id).get()
         if not record:
             raise TaskResultDoesNotExist(result_id)
@@ -98,7 +101,7 @@ class Backend(Entry, BaseTaskBackend):
     def _unrelayed(self, queue: str, id: str) -> Mapping[str, Any] | None:
         if not self.outbox:
             return None
-        # Each half has its index, so kept rows cost nothing.
+        # Query waiting and failed rows separately, so that each query uses its own index and skips the kept rows.
         half = "select options, body, error from wiber_outbox where queue = ? and job_id = ? and"
         query = f"{half} {WAITING} union all {half} error is not null"
         for options, body, error in database_of(connections[self.outbox]).run(query, queue, id, queue, id):

@@ -30,7 +30,9 @@ _STATUS: dict[str, Any] = {
 
 
 def find_task(name: str | None) -> AnyTask:
-    """The name comes from the queue, so it imports only modules of installed applications, and those called `tasks`."""
+    """Finds a task by its name. The name comes from the queue and is not trusted, so only modules of installed
+    applications and modules called `tasks` are imported.
+    """
     module, _, function = (name or "").rpartition(".")
     parts = module.split(".")
     is_plain = all(part.isidentifier() and not part.startswith("__") for part in parts)
@@ -59,7 +61,9 @@ def now_ms() -> int:
 
 
 def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]) -> AnyResult:
-    """`record` is a `JobRecord`, or a part of one with the `id` and the `data`."""
+    """Converts `record` to Django's result. `record` is a `JobRecord`, or a part of one with the `id` and the
+    `data`.
+    """
     data, attempts = record["data"] or {}, record.get("attempts", [])
     try:
         args, kwargs, run_after = list(data.get("args", [])), dict(data.get("kwargs", {})), data.get("run_after")
@@ -74,12 +78,13 @@ def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]
         raise InvalidData(f'the data of {task.module_path} is not {{"args": […], "kwargs": {{…}}}}: {error}') from None
 
     def date(ms: int | None) -> datetime | None:
-        # The producer's clock may be ahead of the cluster's.
+        # Never return a time before the enqueue, because the producer's clock may be ahead of the cluster's.
         return (
             datetime.fromtimestamp(max(ms, enqueued_ms) / 1000, zones.utc if settings.USE_TZ else None) if ms else None
         )
 
-    # A deferred attempt does not count, so its number comes again. A record lacks the middle ones of many attempts.
+    # Index the workers by attempt number. A number repeats after a deferred attempt, which does not count. And a record
+    # with many attempts lacks the middle ones.
     workers = {attempt["attempt"]: attempt["worker"] for attempt in attempts}
     result: AnyResult = base.TaskResult(
         task=task,

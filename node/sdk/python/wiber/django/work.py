@@ -31,13 +31,13 @@ class AfterHooks(middleware.Middleware):
 
 def _connect(alias: str) -> Any:
     connection: Any = connections.create_connection(alias)
-    # The relay would hold one of the pool's few connections for good.
+    # Do not use the connection pool, because the relay would permanently hold one of its few connections.
     options = {name: value for name, value in connection.settings_dict["OPTIONS"].items() if name != "pool"}
     if connection.vendor == "postgresql":
-        # Without these, the relay would wait for a vanished primary for many minutes.
+        # Set timeouts, or the relay would wait for many minutes for a primary that has vanished.
         options = {"connect_timeout": 5, "tcp_user_timeout": 10_000, "keepalives_idle": 5, **options}
     connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
-    # With `DEBUG`, Django would log and keep each poll.
+    # Use a plain cursor even with `DEBUG`, where Django would otherwise log and keep each poll.
     connection.make_debug_cursor = connection.make_cursor
     return connection
 

@@ -37,7 +37,7 @@ class DjangoWorker(Worker):
             super()._check()
 
     def _kind_of(self, job: Job, error: BaseException) -> str:
-        """Django imports the class of an error by its path."""
+        """Returns the full path of the error's class, by which Django imports it."""
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         is_usable = path.isprintable() and len(path.encode()) <= 256
         return path if is_usable and not self._task_of(job) else super()._kind_of(job, error)
@@ -71,7 +71,8 @@ class DjangoWorker(Worker):
         return {"id": job.id, "data": job.data, "state": "running", "attempts": attempts, "enqueued_ms": enqueued_ms}
 
     def _finish(self, job: Job, record: dict[str, Any]) -> None:
-        # Django logs the error of a receiver, which must not repeat a task that has ended.
+        # Use `send_robust`, which only logs the error of a receiver. Such an error must not make a finished task run
+        # again.
         signals.task_finished.send_robust(
             type(self._backend), task_result=self._result_of(job, record | {"ended_ms": now_ms()})
         )

@@ -1,6 +1,7 @@
-"""Jobs that exist exactly if a transaction of PostgreSQL or SQLite commits.
+"""Jobs that exist if, and only if, a transaction of PostgreSQL or SQLite commits.
 
-`enqueue(…, tx=connection)` writes a row to the table `wiber_outbox`, and a `Relay` moves the rows to the cluster.
+`enqueue(…, tx=connection)` writes a row to the table `wiber_outbox`, and a `Relay` moves the rows to the
+cluster.
 """
 
 from .relay import Relay

@@ -35,7 +35,9 @@ def _numbered(sql: str, prefix: str) -> str:
 
 
 def _for_cursor(sql: str, cursor: object) -> str:
-    """The raw cursors of psycopg take PostgreSQL's own placeholders."""
+    """Converts the placeholders of `sql` for this cursor. The raw cursors of psycopg take PostgreSQL's own
+    placeholders.
+    """
     is_raw = any(kind.__name__.endswith("RawCursor") for kind in cursor.__class__.__mro__)
     return _numbered(sql, "$") if is_raw else sql.replace("?", "%s")
 
@@ -91,7 +93,8 @@ class _Psycopg2(Database):
 class _Psycopg(Database):
     def use_autocommit(self) -> None:
         super().use_autocommit()
-        # A plan that was made for the empty table would scan a whole backlog for each batch.
+        # Turn prepared statements off, because a plan that was made for the empty table would scan a whole backlog for
+        # each batch.
         self.connection.prepare_threshold = None
 
     def _cursor(self) -> Any:
@@ -130,7 +133,8 @@ class _Django(Database):
         return False
 
     def serves_relay(self) -> bool:
-        # `django.db.connection` is one object, but stands for another connection in each thread.
+        # A relay cannot use this connection: `django.db.connection` is one object, but stands for a different
+        # connection in each thread.
         return False
 
     def use_autocommit(self) -> None:
@@ -152,7 +156,7 @@ class _SqlAlchemy(Database):
         self.connection.execution_options(isolation_level="AUTOCOMMIT")
 
     def close(self) -> None:
-        # The pool must not hand out a connection that may lead to a former primary.
+        # Invalidate the connection, so that the pool does not reuse one that may lead to a former primary.
         self.connection.invalidate()
         self.connection.close()
 
@@ -170,7 +174,9 @@ class _SqlAlchemy(Database):
 
 
 def _of_session(session: Any) -> Database:
-    """Plain SQL belongs to no model, so a session with `binds` cannot choose its database."""
+    """Returns the database of an SQLAlchemy session. A session with `binds` cannot choose one by itself, because
+    plain SQL belongs to no model.
+    """
     plain = getattr(session, "sync_session", session)
     try:
         return _SqlAlchemy(session, plain.get_bind().dialect.name)

@@ -1,8 +1,10 @@
-"""A relay's side of the cluster: batches of jobs, each with the position that guards it.
+"""A relay's side of the cluster: it stores batches of jobs, each together with a *position* that prevents
+duplicates.
 
-The position is a key whose value lists the rows of the last batch. A relay reads it, takes these rows out of the table,
-selects the next ones, and stores them with a new position that expects the old one. So a batch is stored only if all
-earlier ones had left the table when it was selected. No rule depends on time, or on the order of commits.
+The position is a key whose value lists the rows of the last batch. A relay reads the position, takes these rows
+out of the table, and selects the next rows. It stores them with a new position, on condition that the old
+position is unchanged. So a batch is stored only if all earlier batches had left the table when it was selected.
+No rule depends on time, or on the order of commits.
 """
 
 from __future__ import annotations
@@ -44,7 +46,8 @@ class Row(NamedTuple):
         )
 
     def command(self, verb: str) -> bytes:
-        # A date counts from the insert, and is the same in each repeat, as that of a duplicate must be.
+        # Turn the delay into a date, counted from the insert. The date is then the same in each retry, which the check
+        # for duplicates requires.
         options = _DELAY.sub(lambda delay: f" --at {(self.created_ms + int(delay[1])) / 1000:.3f}", self.options)
         if verb == "ENQUEUE":
             options += self.terms + ("" if f" --header {RESULT_TTL}=" in options else " --keep-result 0")
@@ -65,7 +68,9 @@ class Position:
         return json.loads(records[-1].text)["rows"] if records else []
 
     async def _create_topic(self) -> None:
-        """The cluster's retention spares only a topic with settings."""
+        """Creates the position's topic with settings, because the cluster's retention would delete records of a
+        topic without any.
+        """
         try:
             await self._cluster.ask(line("TOPIC", TOPIC, create=True, keep_per_key=1), cluster=self.cluster_id)
         except Denied as error:
@@ -111,7 +116,7 @@ class Position:
             return True
         if not _DELAY.search(row.options):
             return False
-        # Two equal jobs with a delay differ in their dates.
+        # Ask for the existing job, because two otherwise equal jobs with a delay differ in their dates.
         try:
             answer = await self._cluster.ask(line("JOB", row.queue, row.job_id), reads=True, older=no_older_form)
         except Refused as other:

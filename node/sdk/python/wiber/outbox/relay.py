@@ -161,7 +161,7 @@ class Relay:
 
 
 class _Mover:
-    """A relay from one failure to the next."""
+    """The state of a relay between two failures."""
 
     def __init__(self, database: Database, client: Client, keep_ms: int, interval: float, reports: Reports) -> None:
         self._database, self._cluster, self._reports = database, client._cluster, reports
@@ -182,7 +182,7 @@ class _Mover:
         began, lost_races, self.lost_races = threads.now(), self.lost_races, 0
         if not (rows := self._select()):
             self._limit = _MAX_ROWS
-            # The backlog of a held queue can make the query slow. It must not keep the database busy.
+            # Pause longer after a slow query, so that the backlog of a held queue does not keep the database busy.
             return max(self._interval, min(4 * (threads.now() - began), _PAUSE_SECONDS))
         if not rows[0].is_sound():
             self._set_aside(rows[0], "the row was not written by `enqueue`")
@@ -193,7 +193,7 @@ class _Mover:
             if error.index == 0 and error.code == "key_mismatch":
                 self._settle(blocking(self._position.read)())
                 self.lost_races = lost_races + 1
-                # Another relay is at work, and a race would only slow it.
+                # Back off, because another relay is working, and competing would only slow it down.
                 return min(lost_races * self._interval, _PAUSE_SECONDS)
             self._handle_refusal(self._position, rows, error)
         else:
@@ -202,7 +202,7 @@ class _Mover:
         return 0
 
     def _check(self) -> Position:
-        """Makes sure that the table and the cluster belong together, and does the regular chores."""
+        """Checks that the table and the cluster belong together, and does the periodic maintenance."""
         run = self._database.run
         blocking(self._cluster.ask)(b"PING\n", reads=True)
         cluster_id, position = self._cluster.id, self._position
@@ -248,7 +248,8 @@ class _Mover:
     def _select(self) -> list[Row]:
         self._held = {queue: until for queue, until in self._held.items() if until > threads.now()}
         held = f" and queue not in ({', '.join('?' * len(self._held))})" if self._held else ""
-        # The statistics never expect a backlog. A limit that the planner cannot see makes it follow the index, not sort.
+        # Hide the limit from the planner, so that it follows the index instead of sorting. The table's statistics never
+        # predict a backlog.
         oldest = f"select * from wiber_outbox where {WAITING}{held} order by seq limit (select {self._limit})"
         size = "sum(length(body) + length(options) + length(terms)) over (order by seq)"
         sized = f"select *, {size} as bytes, row_number() over (order by seq) as place from ({oldest}) oldest"
@@ -256,7 +257,8 @@ class _Mover:
         rows = list(map(Row._make, self._database.run(f"{query} order by seq", *self._held)))
         ids = set[str]()
         for at, row in enumerate(rows):
-            # A batch cannot have an id twice, and its expectations do not see its own jobs.
+            # End the batch before this row if necessary: a batch cannot have an id twice, and an `--expect` does not
+            # see earlier jobs of the same batch.
             if at and (row.job_id in ids or " --expect" in row.options or not row.is_sound()):
                 self._limit = at
                 return rows[:at]
@@ -264,7 +266,7 @@ class _Mover:
         return rows
 
     def _settle(self, listed: Listed) -> None:
-        """Takes relayed rows out of the waiting ones."""
+        """Removes the relayed rows from the waiting rows."""
         if not listed:
             return
         if not all(re.fullmatch("[0-9a-f]+", token) for _, token in listed):
