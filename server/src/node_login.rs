@@ -37,8 +37,9 @@ pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginErr
     Ok(())
 }
 
-/// Returns once `lockout` has continuously given a reason for [`denial::PATIENCE`]. If the gateway has started nodes itself,
-/// keeps logging the error instead, because ending the gateway would stop these nodes.
+/// Returns once `lockout` has reported, without interruption for [`denial::PATIENCE`], that the nodes refuse the
+/// gateway's login. If the gateway has started nodes itself, keeps logging the error instead, because ending the
+/// gateway would stop these nodes.
 pub(crate) async fn await_lockout(lockout: impl Fn() -> Option<String>, has_own_nodes: impl Fn() -> bool) {
     let mut since = Instant::now();
     loop {

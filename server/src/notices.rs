@@ -80,7 +80,8 @@ impl Notices {
     async fn follow(self: Arc<Self>, mut running: watch::Receiver<ClusterIds>) {
         let mut known = None;
         loop {
-            // While the nodes are in several clusters, they report that themselves.
+            // Wait until all nodes agree on one new cluster id. If they are in several clusters, they report that
+            // themselves.
             let is_other = |ids: &ClusterIds| ids.len() == 1 && ids.first() != known.as_ref();
             let Ok(Some(id)) = running.wait_for(is_other).await.map(|ids| ids.first().copied()) else {
                 return;
@@ -102,7 +103,8 @@ impl Notices {
                 continue;
             }
             match fs::write(path, format!("{id}\n")) {
-                // A file that cannot be brought up to date would cause the warning at every start.
+                // Use the stored id only if the file could be updated. Otherwise the warning would appear at every
+                // start.
                 Ok(()) => replaced = replaced.or(stored),
                 Err(error) => tracing::debug!("cannot remember the cluster in {}: {error}", path.display()),
             }

@@ -77,11 +77,12 @@ impl From<&Removal> for Admission {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotAdmitted {
     Removed,
-    /// No current node has answered, so the user may have been removed.
+    /// No up-to-date node has answered, so it is unknown whether the user was removed.
     Unavailable,
 }
 
-/// Dropping this ends its tasks.
+/// The gateway's view of an application's users: conversation changes, removals and presence. Dropping it ends its
+/// tasks.
 pub(crate) struct People {
     shared: Arc<Shared>,
     _tasks: JoinSet<()>,
@@ -200,7 +201,8 @@ impl Shared {
                 }
                 Err(error) => {
                     failures += 1;
-                    // A single failure is usual while the nodes start or elect.
+                    // Warn only at the second failure, because a single failure is normal while the nodes start or
+                    // elect a leader.
                     if failures == 2 {
                         tracing::warn!(
                             "users cannot connect, and get no news of their conversations: {error}"
@@ -226,7 +228,8 @@ impl Shared {
             sink(Event::NewsLost);
         }
         for news in &page.news {
-            // The two people have rights in a conversation only if its topic lists their names in sorted order.
+            // Notify the two people only if the topic lists their names in sorted order, because they have no rights in
+            // it otherwise.
             if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
                 for user in &people[usize::from(people[0] == people[1])..] {
                     sink(Event::News { user, news });

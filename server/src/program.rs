@@ -23,7 +23,7 @@ const STARTUP_ERROR: u8 = 2;
 /// Runs the program, which was built from `commit`.
 pub fn main(commit: &'static str) -> anyhow::Result<ExitCode> {
     let command = GatewayOptions::command().version(wiber_protocol::version_line(commit));
-    // For `./dev package`.
+    // `./dev package` uses this hidden option to generate the man pages.
     if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
         clap_mangen::generate_to(command, ".")?;
         return Ok(ExitCode::SUCCESS);

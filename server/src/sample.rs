@@ -213,7 +213,8 @@ async fn order(client: &Client, stop: &CancellationToken) {
             } else {
                 "bakery.shop".to_owned()
             };
-            // A publish that is cut short could create the topic again after its removal.
+            // Do not cancel this publish on `stop`. A cancelled publish could still arrive later, and create the topic
+            // again after its removal.
             if let Err(error) = client.send(&Publish::new(ORDERS, text).key(key)).await {
                 tracing::debug!("cannot publish a sample order: {error}");
                 break;

@@ -187,7 +187,8 @@ impl Supervisor {
             Some(known) if known != pid => return false,
             Some(_) => {}
             None => {
-                // See `adopt_by_locks`. The caller connects again.
+                // Give up if an action on the node is in progress, for the reason given in `adopt_by_locks`. The caller
+                // connects again.
                 let Ok(_no_action) = slot.action.try_lock() else {
                     return false;
                 };
@@ -257,8 +258,8 @@ impl Supervisor {
 
     fn adopt_by_locks(&self) {
         for (index, slot) in self.slots() {
-            // A new child can take its lock file before the start has assigned it to the node. The child would then be
-            // adopted as the process of an earlier gateway.
+            // Skip a node while an action on it runs. A new child can take its lock file before the start has assigned
+            // it to the node, and would then be adopted as the process of an earlier gateway.
             if let Ok(_no_action) = slot.action.try_lock() {
                 self.adopt_by_lock(index);
                 self.check_frozen(index);
@@ -356,7 +357,7 @@ impl Supervisor {
             }
         };
         self.inner.cluster.record_action(index, &action);
-        // A node exits with status 0 only if it was asked to stop.
+        // Do not restart after exit status 0, because a node exits that way only if somebody asked it to stop.
         if ended.by_gateway && !expected && !matches!(exit, process::Exit::Status(status) if status.success())
         {
             self.restart_later(index);

@@ -1,4 +1,5 @@
-//! Freezes the leader, and reports how strongly the other nodes suspect it before, meanwhile and afterwards.
+//! Freezes the leader, and reports the other nodes' suspicion levels (of their failure detectors) before, during and
+//! after the freeze.
 
 use tokio::time::Instant;
 use wiber_api::{
@@ -8,7 +9,7 @@ use wiber_api::{
 
 use super::{line::ms_since, stage::Stage};
 
-/// The suspicion at which a follower gives up its leader (`node/broker/src/replica/leader.rs`).
+/// The suspicion level at which a follower considers its leader failed (`node/broker/src/replica/leader.rs`).
 const SUSPECTED: f64 = 8.0;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {

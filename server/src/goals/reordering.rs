@@ -128,7 +128,8 @@ async fn receive(mut line: Line, began: Instant) -> anyhow::Result<Vec<(SeenMess
             .strip_prefix("RECORD ")
             .with_context(|| format!("a subscription ended with `{text}`"))?;
         let record: Record = serde_json::from_str(json)?;
-        // The role `look` sees the run, so it must show nothing that somebody else has published.
+        // Keep only the scene's own messages. The role `look` can see the run, and must not see what somebody else has
+        // published.
         if ids.contains(&record.id.as_str()) {
             received.push((seen(&record.id, began, record.late), record.corrected_ts));
         }

@@ -1,4 +1,5 @@
-//! What a scene can do to the cluster. The stage notes each change before it makes it, and undoes all of them at the end.
+//! The actions that a demonstration scene can perform on the cluster. The stage records each change before making it,
+//! and undoes all changes at the end.
 
 use std::time::Duration;
 

@@ -153,7 +153,8 @@ pub(super) async fn check(
             if let Some(grant) = grant {
                 request.extensions_mut().insert(grant);
             }
-            // An earlier version has stored the token itself in the browser.
+            // If a browser's cookie holds the token itself, as earlier versions stored it, replace the cookie with a
+            // session.
             let is_browser = accepts_html(&request) && !request.headers().contains_key(header::AUTHORIZATION);
             let old = login
                 .sent
@@ -172,7 +173,8 @@ pub(super) async fn check(
         Err(denied) if accepts_html(&request) => login.refuse(&request, &denied),
         Err(denied) => {
             let mut error = refusal(&request, &denied);
-            // The page reads a server function's status from the body. Without the status, it would retry a publish.
+            // Add the status to the body, because the page reads a server function's status from there. Without it, the
+            // page would retry a publish.
             let path = request.uri().path();
             let is_derived = |route: &Route| route.path == path && route.rest.is_some();
             if path.starts_with("/api/fn/") && !routes.iter().any(is_derived) {
@@ -212,7 +214,7 @@ pub(super) fn inner_request(user: &Extensions) -> Option<request::Builder> {
 /// Returns the lowest role that may send a request. Only `operate` may use a route or a method that is not in `routes`.
 fn needed_role(routes: &[Route], request: &Request) -> UserRole {
     let Some(path) = request.extensions().get().map(MatchedPath::as_str) else {
-        // The answer is a file of the page or 404.
+        // No route matches, so the answer is a static file or 404. The lowest role may see both.
         return UserRole::Look;
     };
     let is_head = request.method() == Method::HEAD;

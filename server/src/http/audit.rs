@@ -139,7 +139,7 @@ impl AuditLine {
     }
 }
 
-/// Notes the role of a request's sender.
+/// Adds the role of a request's sender to its audit line.
 pub(super) fn note_role(request: &Request, role: Option<UserRole>) {
     if let Some((line, role)) = request.extensions().get::<AuditLine>().zip(role) {
         line.edit(|entry| entry.actor.role = Some(role.name()));
@@ -185,7 +185,8 @@ pub(super) async fn log(
             entry.mark_routine();
         }
         entry.end(match response.status() {
-            // A 503 can also occur after the first steps of an action have taken effect.
+            // Log these statuses as an unknown outcome. Even a 503 can occur after the first steps of an action have
+            // taken effect.
             StatusCode::INTERNAL_SERVER_ERROR
             | StatusCode::SERVICE_UNAVAILABLE
             | StatusCode::GATEWAY_TIMEOUT => Outcome::Unknown,
@@ -241,7 +242,8 @@ impl Drop for Arguments {
             let queue = arguments.get("queue").map(|name| ("queue", name));
             return self.line.edit(|entry| entry.describe(&listed(queue)));
         }
-        // The page's own functions also take forms. Anything else may be a message.
+        // Log the body only if it is JSON or a form, which the page's server functions also accept. Any other body may
+        // be a message, and must not be logged.
         let is_form = self.body.contains(&b'=') && !self.body.contains(&b'"');
         let body = listed_json(&self.body).or_else(|| is_form.then(|| listed_form(&self.body)));
         let details = format!("{} {}", self.query, body.unwrap_or_default());
@@ -260,7 +262,7 @@ fn listed_form(form: &[u8]) -> String {
     listed(pairs.iter().map(|(name, value)| (&**name, value)))
 }
 
-/// Returns the client as the proxies name it.
+/// Returns the client's address as reported in the proxies' headers.
 fn forwarded_for(headers: &HeaderMap) -> Option<String> {
     let mut names = ["x-forwarded-for", "x-real-ip", "forwarded"].into_iter();
     let values = headers.get_all(names.find(|name| headers.contains_key(*name))?);

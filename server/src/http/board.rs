@@ -1,4 +1,5 @@
-//! The routes of a group's board: errors by kind, the last hour, an action on all jobs that match, pausing and dismissing.
+//! The routes behind a consumer group's dashboard page: errors by kind, the last hour's charts, an action on all
+//! matching jobs, pausing, and dismissing problems.
 
 mod errors;
 
@@ -28,7 +29,8 @@ use crate::{
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, TextRule, from_params},
 };
 
-/// A search for matching jobs begins no further page after this time. Its client then sends the next request.
+/// The time budget of a search for matching jobs. After it, the request reads no further page, and the client continues
+/// with another request.
 pub(super) const SEARCH_TIME: Duration = Duration::from_millis(700);
 /// NATS requires an end time for every pause, so an indefinite pause uses this date.
 const FAR_FUTURE: &str = "2200-01-01T00:00:00Z";

@@ -29,7 +29,8 @@ pub(super) async fn add(request: Request, next: Next) -> Response {
         .map_or(ErrorKind::of(status).code, |ErrorCode(code)| code);
     // The body of an error is already in memory, so reading it needs no limit and cannot fail.
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    // Appending keeps the order of the other keys. There is always one, `detail`. The answer to a HEAD has no body.
+    // Append `code` as text, which keeps the order of the other keys. The comma is safe, because there is always a
+    // `detail`. The answer to a HEAD request has no body, and stays empty.
     let body = match body.strip_suffix(b"}") {
         Some(keys) => Body::from([keys, format!(r#","code":"{code}"}}"#).as_bytes()].concat()),
         None => Body::from(body),

@@ -67,7 +67,8 @@ async fn search(
     QueryOf(Finding { find, limit, next }): QueryOf<Finding>,
 ) -> Result<Json<JobSearch>, ApiError> {
     let mut filter = JobFilter::default();
-    // Even the number of matches would tell this role what the jobs contain.
+    // The role `look` may search only by job name. Even the number of matches of a text would reveal what the jobs
+    // contain.
     if role == UserRole::Look {
         filter.name = find;
     } else {
@@ -116,7 +117,8 @@ async fn advance(client: &Client, merge: &mut Merge, limit: u64) -> Result<JobSe
                 }
             }
             Err(error) => {
-                // An outage fails the request, which can be repeated. A queue with damaged records must not stop the others.
+                // Fail the request only if the whole cluster is unavailable, so that the client retries. Otherwise skip
+                // this queue: its damaged records must not stop the search in the others.
                 if matches!(error, WorkError::Unavailable(_)) {
                     client.find_queue(&queue).await?;
                 }

@@ -115,7 +115,8 @@ async fn pull(
     // At the limit of waiting clients, a worker still gets the records that are available now.
     let wait = Duration::from_millis(if place.is_ok() { wait_ms } else { 0 });
     let pulled = group.pull(max, wait).await;
-    // The worker has no records, so it does not matter whether a node has tried to deliver some.
+    // Report an unknown outcome as unavailable. The worker got no records, so it does not matter whether a node tried
+    // to deliver some.
     let records = pulled.map_err(|error| match error {
         WorkError::Unknown(reason) => WorkError::Unavailable(reason),
         other => other,

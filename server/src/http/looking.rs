@@ -1,7 +1,7 @@
-//! What the role `look` sees of jobs, workers and schedules: names, states and times.
+//! Redacts jobs, workers and schedules for the lowest role, `look`, which sees only names, states and times.
 //!
-//! Programs build ids and the names of steps from their data, so these are hidden, too. Each function copies only the fields that it
-//! names, so a new field is hidden by default.
+//! Programs build ids and the names of steps from their data, so these are hidden, too. Each function copies only the
+//! fields that it names, so a new field is hidden by default.
 
 use wiber_api::role::UserRole;
 use wiber_protocol::{
@@ -39,7 +39,8 @@ pub(super) fn job(role: UserRole, job: JobRecord) -> JobRecord {
         (shown.queue, shown.serial, shown.position) = (parent.queue, parent.serial, parent.position);
         shown
     });
-    // The only user data in the sentence is the id of a child. An id has no spaces.
+    // Remove the child's id from the sentence, because it is the only user data there. An id has no spaces, so it ends
+    // at the next space.
     shown.held_up = job
         .held_up
         .and_then(|text| match text.strip_prefix("the child ") {

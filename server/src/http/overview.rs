@@ -1,7 +1,8 @@
-//! The routes that survey topics, groups, queues and workers. Most pass on reports from the leader's admin port.
+//! The routes that give an overview of topics, groups, queues and workers. Most pass on reports from the leader's admin
+//! port.
 //!
-//! A node may be too old for these reports, or deny them to the gateway's user. The gateway then makes a plainer report
-//! from the listings of the client port.
+//! A node may be too old for these reports, or deny them to the gateway's user. The gateway then builds a simpler
+//! report from the listings of the client port.
 
 mod attention;
 mod cache;
@@ -29,8 +30,8 @@ use crate::{
 
 /// How long a busy node may take to scan all topics. Then the next node is asked.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
-/// An overview is reused for this time per topic, which is one second for 20,000 topics. So the share of a node's time
-/// that open pages take does not grow with the number of topics.
+/// How long an overview is cached, per topic that it covers: one second for 20,000 topics. This keeps the share of a
+/// node's time that open dashboard pages take independent of the number of topics.
 const REUSE_US_PER_TOPIC: u64 = 50;
 /// An overview that was built from listings is cached for its build time multiplied by this factor.
 const LISTED_REUSE_FACTOR: u32 = 20;

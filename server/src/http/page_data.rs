@@ -1,6 +1,6 @@
 //! Fetches the REST answers that a page needs, so that its HTML is complete without wasm.
 //!
-//! Rendering a page notes the answers that it lacks ([`Answers`]). This middleware gets them from the gateway's own
+//! Rendering a page records which answers it lacks ([`Answers`]). This middleware gets them from the gateway's own
 //! routes, with the user's role, and renders the page again.
 
 use std::time::Duration;

@@ -41,7 +41,7 @@ pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {"title": "Wiber", "version": env!("CARGO_PKG_VERSION"), "description": INTRODUCTION},
-        // Without a host, the URL is also right behind a proxy or a forwarded port.
+        // Leave out the host, so that the URL is also correct behind a proxy or a forwarded port.
         "servers": [{"url": if security.prefix.is_empty() { "/" } else { security.prefix }}],
         "tags": Section::ALL.into_iter().filter_map(Section::tag_object).collect::<Vec<_>>(),
         "x-sections": Section::ALL.map(|section| json!({"name": section.title(), "description": section.purpose()})),

@@ -150,7 +150,7 @@ impl<'a> Operation<'a> {
             json!({"required": true, "schema": self.schema::<T>()});
     }
 
-    /// OpenAPI has no field for the frames of a WebSocket, so they are an extension.
+    /// Describes the frames of a WebSocket. They go into an extension field, because OpenAPI has no field for them.
     pub(super) fn frames(&mut self, schema: &Value) {
         self.json["responses"]["101"] = json!({"description": "The WebSocket is open.", "x-frames": schema});
     }
@@ -175,7 +175,7 @@ impl<T: FromParams + JsonSchema> Describe for QueryOf<T> {
 
 impl<T> Describe for PathOf<T> {
     fn describe(operation: &mut Operation<'_>) {
-        // A path with an empty variable is unknown.
+        // A path with an empty variable matches no route, and gets 404.
         operation.errors(&[404, 422]);
     }
 }

@@ -29,7 +29,7 @@ impl<const MAX_BYTES: usize> JsonSchema for Word<MAX_BYTES> {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        // `\s` matches different characters in different languages.
+        // List the white-space characters explicitly, because `\s` matches different characters in different languages.
         let pattern = r"^[^\u0000-\u0020\u007f-\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]+$";
         let schema = json!({"type": "string", "minLength": 1, "maxLength": MAX_BYTES, "pattern": pattern});
         serde_json::from_value(schema).expect("this is a schema")

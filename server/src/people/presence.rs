@@ -19,12 +19,13 @@ use wiber_protocol::people::MAX_RELAYED_BYTES;
 
 /// An idle gateway sends an empty frame after this time.
 pub(super) const BEAT: Duration = Duration::from_secs(1);
-/// The seats of a gateway end when it has been silent for this long.
+/// Another gateway's presence entries (seats) expire when it has been silent for this long.
 const SILENCE: Duration = Duration::from_secs(8);
 /// No further change is added to a frame of this size. The other half of `MAX_RELAYED_BYTES` leaves room for the frame's
 /// last change and its header.
 const FRAME_BYTES: usize = MAX_RELAYED_BYTES / 2;
-/// Maximum number of gateways that one frame asks for a listing. The others are asked later.
+/// Maximum number of gateways that one frame asks for a full list of their presence entries. Further gateways are asked
+/// later.
 const MAX_WANTED: usize = 64;
 /// Maximum size of the unsent changes. Beyond it they are dropped, and the other gateways ask for a listing.
 const MAX_UNSENT_BYTES: usize = 8 << 20;
@@ -322,7 +323,8 @@ impl Presence {
     }
 
     pub(super) fn receive(&mut self, frame: Frame, now: Instant) {
-        // A gateway hears itself if a node passes on a late frame of its previous connection.
+        // Ignore this gateway's own frames. It receives one if a node passes on a late frame of its previous
+        // connection.
         if frame.gateway == self.gateway {
             return;
         }

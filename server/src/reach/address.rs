@@ -7,8 +7,8 @@ use std::{
 
 use url::Url;
 
-/// The first segments of the gateway's own paths. With one of them as the prefix, the gateway could not tell whether a
-/// proxy has removed the prefix from a path.
+/// The first segments of the gateway's own paths. None may be used as the path prefix, because the gateway could then
+/// not tell whether a proxy has removed the prefix.
 const OWN_PATHS: [&str; 12] = [
     "/api",
     "/cluster",

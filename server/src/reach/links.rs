@@ -42,7 +42,8 @@ impl TokenCommand {
                 .replace_token
                 .as_ref()
                 .is_some_and(|name| name == "all" || name == role.name());
-            // A missing file stays an error. With a wrong `--data-root`, the old token would remain valid unnoticed.
+            // Replace only a token file that exists, so that a missing file stays an error. Otherwise, with a wrong
+            // `--data-root`, the old token would remain valid unnoticed.
             if replaces && file.exists() {
                 file.write_new()?;
             }

@@ -1,7 +1,7 @@
-//! The sessions of browsers. A cookie has a random value, which a logout makes worthless.
+//! The login sessions of browsers. A cookie holds a random value, which a logout invalidates.
 //!
-//! Each session is an empty file `<role>.<end>.<hash>`, so that it outlives a restart and an operator can end it. The hash covers
-//! the cookie and the role's token, so a new token ends the role's sessions.
+//! Each session is an empty file `<role>.<end>.<hash>`, so that it outlives a restart and an operator can end it. The
+//! hash covers the cookie and the role's token, so a new token ends the role's sessions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ pub(crate) const SESSION_TIME: Duration = Duration::from_hours(30 * 24);
 /// At this number of sessions of one role, a login ends the oldest.
 const MAX_SESSIONS: usize = 1_000;
 
-/// All methods but [`Self::find`] block the thread.
+/// The store of login sessions. All methods except [`Self::find`] block the thread.
 pub(super) struct Sessions {
     folder: PathBuf,
     /// The open sessions, by the names of their files.
@@ -150,7 +150,7 @@ impl Sessions {
             .iter()
             .map(|(name, session)| (name.clone(), session.is_saved))
             .collect();
-        // A folder that cannot be read for a moment ends no session.
+        // If the folder cannot be read right now, do not treat the session files as deleted.
         let files = self.files().ok();
         for (name, is_saved) in open {
             let end_s = name.split('.').nth(1).and_then(|end| end.parse().ok());

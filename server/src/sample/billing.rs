@@ -57,7 +57,8 @@ pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
             .set_topic(name, &[Setting::Description(MARK.to_owned())])
             .await?;
     }
-    // The schedule outlives the gateway, and must not pile up jobs then.
+    // Skip overlapping runs, because the schedule keeps running after the gateway and its workers have ended, and must
+    // not pile up jobs.
     let digest = Schedule::every(MAILS, Duration::from_mins(1))
         .job_name(DIGEST)
         .overlap(Overlap::Skip);
@@ -106,7 +107,7 @@ fn job_with(name: &str, data: &Value) -> NewJob {
         .header("content-type", JSON)
 }
 
-/// The library's worker loop knows no steps, so this is a plain member.
+/// Processes invoice jobs as a plain group member, because the client library's worker loop does not support steps.
 async fn work_on_invoices(client: &Client, stop: &CancellationToken) -> anyhow::Result<()> {
     let mut worker = WorkerInfo::default();
     (worker.name, worker.version, worker.knows_steps) =

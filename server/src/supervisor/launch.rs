@@ -102,7 +102,8 @@ impl Launcher {
             .args(["--started-by", "gateway"])
             .args(self.allow_faults.load(Relaxed).then_some("--allow-faults"))
             .env_remove(wiber_net::login::PASSWORD_VARIABLE)
-            // A node of an older version ignores the variable, but would refuse the option.
+            // Pass the log format as a variable, because a node of an older version ignores an unknown variable but
+            // refuses an unknown option.
             .env("WIBER_LOG_FORMAT", log_format)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

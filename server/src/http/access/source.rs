@@ -114,7 +114,8 @@ impl Source<'_> {
             if origin == url.origin().ascii_serialization() {
                 return true;
             }
-            // A proxy may have removed the port, and port 80 of the same host may be another site.
+            // Refuse if `Host` has no port. A proxy may have removed the port, and port 80 of the same host may be
+            // another site.
             if host_port.is_none() {
                 return false;
             }

@@ -27,8 +27,8 @@ use crate::{
 
 const LIFETIME: Duration = Duration::from_hours(1);
 
-/// The parameters that a request with a ticket may have. None of them joins a group, so the client cannot send commands,
-/// which only group members may do.
+/// The parameters that a request with a ticket may have. None of them joins a consumer group. Only group members can
+/// send commands, so a ticket stays read-only.
 const READING: [&str; 12] = [
     "ticket",
     "from",
@@ -153,7 +153,8 @@ pub(super) async fn grant(keyring: &Keyring, request: &mut Request) -> Option<Re
     if url::form_urlencoded::parse(query).any(|(name, _)| !READING.contains(&&*name)) {
         return Some(Err(Denied::BeyondTicket(&READING)));
     }
-    // The routes refuse a parameter that is given twice, so they apply these values.
+    // Read the key filter from the query. The route will apply the same values, because it refuses a parameter that is
+    // given twice.
     let asked = Filter {
         key: field(query, "key"),
         keys: field(query, "keys"),

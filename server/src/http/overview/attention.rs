@@ -23,9 +23,10 @@ use crate::{
     sample::Sample,
 };
 
-/// A cluster with more topics is in real use, and is offered no sample traffic.
+/// The sample traffic is offered only up to this number of topics. A cluster with more topics is in real use.
 const FEW_TOPICS: u64 = 2;
-/// The Cluster page must not wait for a leader that hangs.
+/// How long a request waits for the scan of topics and groups, so that a hanging leader does not block the Cluster
+/// page.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn of_node(node: &NodeView) -> Vec<String> {
@@ -61,7 +62,8 @@ fn of_node(node: &NodeView) -> Vec<String> {
     texts
 }
 
-/// Isolates the names within a node's sentence. A name has no spaces.
+/// Applies bidirectional-text isolation to each word of a node's sentence. This isolates the names in it, because a
+/// name has no spaces.
 fn isolated_words(sentence: &str) -> String {
     sentence.split(' ').map(isolated).collect::<Vec<_>>().join(" ")
 }
@@ -131,7 +133,7 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
     );
     let (Json(topics), Json(list), has_sample) = (topics?, list?, has_sample.is_ok_and(|exists| exists));
     let attention = Attention {
-        // The oldest nodes know no queues.
+        // Ignore an error here, because the oldest node versions do not support queues.
         queues: queues.ok().map(|list| list.all),
         has_sample,
         can_start_sample: !reports.gateway.sample.is_running()
@@ -145,7 +147,8 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
 /// Returns the current problems of the topics and groups. Falls back to the last known problems.
 async fn newest_of_topics(reports: Reports, is_out: bool) -> Attention {
     let last = reports.last_attention.lock().clone();
-    // During an outage no group makes progress, and a node would report that as a problem of each group.
+    // Keep the last result during an outage. No group makes progress then, and a node would report that as a problem of
+    // each group.
     if !(is_out && last.is_some()) && reports.gateway.cluster.view().nodes.iter().any(|node| node.live) {
         // A slow scan goes on in its task, so that the next request finds the result.
         let scan = reports.attention_tasks.clone().try_acquire_owned().map(|turn| {
@@ -202,7 +205,7 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         ..0,
         outage.into_iter().chain(full).chain(of_gateway).chain(of_nodes),
     );
-    // Nodes on one machine usually share a disk.
+    // Report each disk only once, identified by host and size, because nodes on one machine usually share a disk.
     let full = nodes.iter().filter(|node| node.live).filter_map(|node| {
         let storage = &node.status.as_ref()?.storage;
         storage.is_full.then_some((&node.host, storage.disk?.size_bytes))

@@ -96,7 +96,7 @@ async fn read_open(
     for _ in 0..MAX_READS {
         let page = client.read_page_detailed(&read).await?;
         if end != u64::MAX && page.next_offset < end {
-            // The letters are too large for one read, and the list must have no hole.
+            // The letters are too large for one read. Start closer to the end, so that the list has no gap.
             read = read.from(ReadFrom::Offset(end - (page.records.len() as u64).max(1)));
             continue;
         }
@@ -179,7 +179,8 @@ pub(super) async fn republish(
             format!("The dead letter cannot be read: {error}."),
         )
     })?;
-    // No two records have the same Lamport time, so the cluster recognises a repetition from any gateway.
+    // Derive the id from the letter's Lamport time, which is unique, and from the edited text. So the cluster
+    // recognises a repeated request from any gateway.
     let edit = text.as_ref().map(|text| {
         format!(
             "-{:016x}",

@@ -55,7 +55,8 @@ pub(super) async fn list(
     unless_out(gateway, listing).await
 }
 
-/// Older nodes report the progress of only the 100 groups with the worst problems.
+/// Builds the list of queues from the listings of older nodes. These nodes report the progress of only the 100 groups
+/// with the worst problems.
 async fn from_listings(gateway: &GatewayState, query: &QueueQuery) -> Result<QueueList, ApiError> {
     let queues = gateway.messages.running_client()?.queues().await?;
     let path = format!("/group-list?filter={QUEUE_GROUP}");
@@ -107,7 +108,8 @@ pub(super) async fn schedules(
                 .page(after.as_deref(), LISTED_SCHEDULES)
                 .await
             {
-                // The board of any group asks for the schedules of its topic.
+                // A topic that is not a queue has no such schedules. This is no error, because the page of any group
+                // asks for them.
                 Err(ScheduleError::NoSuchQueue) => Ok(SchedulePage::default()),
                 page => Ok(page?),
             };

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{ApiError, Pairs, shown};
 
-/// Returns `None` if the JSON has another fault.
+/// Parses a JSON object that contains broken characters. Returns `None` if the JSON is invalid for another reason.
 pub(super) fn read(json: &[u8]) -> Option<Result<Vec<(String, Value)>, ApiError>> {
     let read = |mark| serde_json::from_str::<Pairs>(&mended(json, mark)).ok();
     // Parse twice, with different replacement characters. A value is broken if the two results differ.
