@@ -170,12 +170,12 @@ async fn publish_lines(
         progress.show(report.stored(), lines.read_bytes());
     }
     progress.clear();
-    // Messages that were in flight may be stored.
+    // After Ctrl-C, fail with the summary, because messages that were in flight may have been stored.
     ensure!(!interrupt.has_come(), Interrupted(report.summary()));
     Ok(())
 }
 
-/// Returns whether trimming changes a text. It may lose an empty field between tabs, for example.
+/// Returns whether trimming would change `text`. Trimming can drop an empty field between tabs, for example.
 fn is_padded(text: &str) -> bool {
     text.trim().len() < text.len()
 }

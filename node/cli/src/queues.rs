@@ -188,7 +188,7 @@ async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
             return print(&format!("no queues match {}\n", one_line(word))).map(drop);
         }
     }
-    // The rare columns come last, so that the others keep their places for scripts.
+    // Put the rarely needed columns last, so that the other columns keep their positions for scripts.
     let needed = |queue: &Queue| {
         if queue.sleeping > 0 {
             2

@@ -29,7 +29,7 @@ pub(crate) struct ReloadOptions {
 #[derive(Deserialize)]
 struct Reloaded {
     needs_restart: Vec<String>,
-    /// Nodes of older versions do not compare their files.
+    /// Empty for nodes of older versions, which do not compare their configuration files.
     #[serde(default)]
     differences: Vec<Difference>,
 }
@@ -74,7 +74,7 @@ async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
 
 async fn reload_one(node: &NodeSpec) -> Result<Reloaded, Refusal> {
     match ask(node, post("/reload", "{}")).await {
-        // A change of this user's own rights ends the connection.
+        // Retry once, because a reload that changes this user's own rights closes the connection.
         Err(refusal) if refusal.may_pass => ask(node, post("/reload", "{}")).await,
         answer => answer,
     }

@@ -118,7 +118,8 @@ async fn settle(
     request: &RecordDetails,
 ) {
     let lease = member.handle().lease(request);
-    // This process may have been frozen, and another member may have run the command meanwhile.
+    // Confirm the lease on the request first. This process may have been frozen, and another member may have run the
+    // command meanwhile.
     if let Some((lease, _)) = lease.as_ref().zip(command)
         && let Err(lost) = lease.confirm(Duration::MAX).await
     {

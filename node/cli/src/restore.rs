@@ -137,7 +137,8 @@ fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeS
         !root.join(IDENTITY_FILE).exists() || root.join(&own.id).join(IDENTITY_FILE).exists(),
         "--data-root: {path} is the data folder of one node; name the folder above it, as for wiber-node"
     );
-    // A data root may have the name of its node, as in /data/n1/n1.
+    // Reject a data root that is named after another node, but only if this node was guessed. A data root may
+    // legitimately have its node's name, as in /data/n1/n1.
     let namesake = config
         .nodes
         .iter()
@@ -154,7 +155,7 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
     let file = options.config();
     let (config, path) = (nodes::read_config(&file)?.cluster(), file.display());
     let has_folder = |node: &&NodeSpec| options.data_root().join(&node.id).is_dir();
-    // If the guess is wrong, the volume's own node takes the data: see `wiber_folder::unstarted`.
+    // A wrong guess is harmless: the node that runs on this volume then adopts the data. See `wiber_folder::unstarted`.
     let guess = config.nodes.iter().find(has_folder).or(config.nodes.first());
     let own = match &options.id {
         Some(id) => config
@@ -208,7 +209,7 @@ fn gap_line(gap: &Gap) -> String {
         .into_iter()
         .find(|unit_ms| ms >= 3 * unit_ms);
     match (gap.format, units::exact_span(ms - ms % unit_ms.unwrap_or(1_000))) {
-        // Log format 1 has neither times to live nor delays.
+        // Print nothing for log format 1, which has neither times to live nor delays.
         (..=1, _) => String::new(),
         (RESTORE_FORMAT.., span) => format!("the {span} since then count against times to live and delays\n"),
         (format, span) => {
@@ -261,7 +262,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
             restored.cluster_id
         )?;
     }
-    // A node without a folder here may have old data on another machine.
+    // A node whose folder was not set aside here may still have old data on another machine.
     let is_elsewhere = |node: &NodeSpec| restored.set_aside.iter().all(|(id, _)| *id != node.id);
     if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {
         if options.replace

@@ -57,7 +57,7 @@ fn option(field: &'static Field) -> Arg {
         Kind::Number(Unit::Bytes, _) | Kind::Limit(Unit::Bytes) => "SIZE",
         Kind::Number(..) | Kind::Limit(_) => "N",
         Kind::Delays => "TIMES",
-        // clap takes only static names.
+        // Leak the string, because clap takes only static names.
         Kind::Choice(words) => words.join("|").leak(),
         Kind::Text(_) => "TEXT",
         Kind::Keys => "PATTERN",
@@ -98,7 +98,7 @@ pub(crate) fn span_or_zero(text: &str) -> Result<u64, &'static str> {
     }
 }
 
-/// Says why `text` is no value of the setting.
+/// Returns the error message that says why `text` is not a valid value for the setting.
 fn expected(field: &Field, text: &str) -> String {
     let limit = |what| format!("expected {what}, or `none` for no limit");
     match field.kind {

@@ -198,7 +198,7 @@ impl<'a> Report<'a> {
             let id = &member.id;
             format!("{id} is a member, but its address is unknown; add it to cluster.yaml or remove it from the cluster")
         });
-        // A node that denies access may well be the leader.
+        // Do not report a missing leader if a node denies access, because that node may be the leader.
         let is_hidden = self
             .rows
             .iter()
@@ -409,7 +409,8 @@ mod tests {
         );
     }
 
-    /// Regression test: the last node of the cluster was called a stranger, with the advice to rebuild it.
+    /// Regression test: the cluster's last node was reported as belonging to another cluster, with the advice to
+    /// rebuild it.
     #[test]
     fn a_node_of_another_cluster_does_not_say_who_the_members_are() {
         let of_cluster = |id, port, cluster, ports: [u16; 3], membership_index| {
@@ -504,8 +505,8 @@ mod tests {
         assert_eq!((status.role, status.term), (Role::Leader, 3));
     }
 
-    /// The answer of the process `raft_id` with the name `id`, which knows the membership `members` of the log index
-    /// `at`. The Raft id of a member is the digit in its name.
+    /// Returns the answer of a node with the name `id` and the Raft id `raft_id`. The node reports the membership
+    /// `members` as of the log index `at`. The Raft id of each member is the digit in its name.
     fn knowing(id: &str, raft_id: u64, role: Role, at: u64, members: &[&str]) -> NodeAnswer<NodeStatus> {
         let member = |id: &&str| MemberStatus {
             id: (*id).to_owned(),
@@ -526,7 +527,7 @@ mod tests {
         let three = ["n1", "n2", "n3"];
         let n2 = knowing("n2", 2, Role::Leader, 9, &three);
         let n3 = knowing("n3", 3, Role::Follower, 9, &three);
-        // The expelled n1 would lead, if processes were counted by their names.
+        // The removed n1 would count as the leader if nodes were identified by name instead of by Raft id.
         let answers = [knowing("n1", 77, Role::Leader, 0, &three), n2, n3];
         let report = Report::new(&answers);
         assert_eq!(report.leader(), Some("n2"));

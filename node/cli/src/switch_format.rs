@@ -48,7 +48,7 @@ async fn switch(nodes: &[NodeSpec]) -> anyhow::Result<String> {
         Ok(Answer::Switched { before, log_format }) => {
             Ok(format!("switched from log format {before} to {log_format}\n"))
         }
-        // The leader does not know the route, or the format.
+        // These statuses mean that the leader does not know the route or the log format.
         _ if matches!(status.as_u16(), 400 | 404) => bail!("{} runs an older version: upgrade it", leader.id),
         Ok(Answer::Refused { detail }) => bail!("{}: {detail}", leader.id),
         Err(_) => bail!("{}: HTTP {}", leader.id, status.as_u16()),

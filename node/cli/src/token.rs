@@ -16,7 +16,7 @@ use crate::{certs, dm::person, exit::usage, exit_codes, nodes, output, when};
 
 /// The name of the file in the data folder that `wiber up --app-port` makes.
 const SECRET_FILE: &str = "app.secret";
-/// A gateway refuses a shorter secret.
+/// The minimum length of a secret. A gateway refuses a shorter one.
 const MIN_SECRET_BYTES: usize = 32;
 
 #[derive(Clone, Debug, Args)]

@@ -97,7 +97,8 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
 /// changes, and learns further members from the cluster.
 pub(crate) fn lasting_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
     let client = client(nodes.clone());
-    // The nodes may have been down when the command began.
+    // Let the client check the cluster id, too, because the nodes may have been down during the check at the command's
+    // start.
     if let Some(expected) = options.expected_cluster() {
         client.expect_cluster(&expected);
     }
@@ -107,7 +108,7 @@ pub(crate) fn lasting_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Cl
 
 async fn follow(client: Client, mut given: Vec<NodeSpec>, options: NodesOptions) {
     loop {
-        // If no node answers, the command's own requests report that.
+        // Ignore the error: if no node answers, the command's own requests report that.
         drop(client.discover().await);
         let differs = |nodes: &Vec<NodeSpec>| {
             nodes.len() != given.len() || nodes.iter().any(|node| !given.contains(node))

@@ -98,7 +98,7 @@ struct GatewayArgs {
 }
 
 impl GatewayArgs {
-    /// Returns the file of secrets, if the port for users is wanted. Makes the default file if it is missing.
+    /// Returns the file of token secrets, if `--app-port` is given. Creates the default file if it is missing.
     fn app_secret(&self, data_root: &Path) -> anyhow::Result<Option<PathBuf>> {
         let file = || {
             self.app_secret_file

@@ -12,10 +12,11 @@ pub(crate) const NO_SPAN: &str = "expected a time span with its unit, such as 50
 
 const NO_DUE_TIME: &str = "expected a time such as '2026-11-27 14:38' (year first; local, or with Z or +01:00), 14:38, \
                            'tomorrow 9:00' or Unix seconds; for a time span, use --delay";
-/// September 2001. A smaller number, as in `--at 9`, was not meant as a Unix time.
+/// The earliest accepted Unix time for a delivery: September 2001. A smaller number, as in `--at 9`, was not meant as a
+/// Unix time.
 const MIN_DUE_US: i64 = 1_000_000_000_000_000;
 
-/// `01/02/2026` is missing, because it can be in January or in February.
+/// The accepted date formats. `01/02/2026` is not among them, because it could be in January or in February.
 const DATES: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"];
 const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
 /// ISO 8601 without separators, and the output of `date -u`.
@@ -107,7 +108,7 @@ fn unix_time(text: &str) -> Option<i64> {
     let number = text.strip_prefix('@').unwrap_or(text);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let fraction_digits = match whole.len() {
-        // A date without separators.
+        // This is a date without separators, not a Unix time.
         8 | 14 if text.starts_with("20") => return None,
         ..=11 => 0,
         12..=14 => 3,
@@ -125,7 +126,8 @@ fn date_and_time_forms() -> impl Iterator<Item = String> {
     forms.flatten().chain(OTHER_FORMS.map(String::from))
 }
 
-/// `%Y` also takes two digits, which would turn `01/02/26` into a day of the year 1.
+/// Returns whether the year was written in full. `%Y` also accepts two digits, which would turn `01/02/26` into a day
+/// of the year 1.
 fn has_full_year(date: &impl chrono::Datelike) -> bool {
     date.year() >= 1000
 }
@@ -164,7 +166,7 @@ mod tests {
         )
     }
 
-    /// `|` separates the spellings.
+    /// Checks that each of the `spellings`, which are separated by `|`, is parsed as `expected`.
     #[track_caller]
     fn check(expected: &str, spellings: &str) {
         let expected = DateTime::parse_from_rfc3339(expected).unwrap().timestamp_micros();

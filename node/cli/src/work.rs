@@ -91,7 +91,7 @@ enum Source<'a> {
 struct RunningIds(Arc<Mutex<BTreeMap<u64, String>>>);
 
 impl RunningIds {
-    /// Twice the largest `--parallel`. Beyond it, the oldest id is forgotten.
+    /// Maximum number of remembered ids: twice the largest `--parallel`. Beyond that, the oldest id is forgotten.
     const MAX: usize = 2_048;
 
     fn insert(&self, offset: u64, id: &str) {
@@ -173,7 +173,8 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
     let worker = options.worker_name.iter().fold(worker, Worker::name);
     let worker = options.worker_version.iter().fold(worker, Worker::version);
     let worker = worker
-        // A command cannot block this process. So if the process falls silent, its jobs should go to other workers.
+        // Do not hold on to the jobs of an unresponsive worker. A job's command cannot block this process, so if the
+        // process stops responding, its jobs should go to other workers.
         .hold(false)
         .parallel(options.parallel)
         // Add a margin, so that the command's own timeout fires first and reports the job's stderr.
@@ -191,7 +192,7 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
     fault.map_err(|text| anyhow!(text))
 }
 
-/// Cuts the middle of a long problem. The command's whole stderr is printed already.
+/// Removes the middle of a long error text. The command's whole stderr has already been printed.
 fn shortened(problem: &str) -> String {
     match problem.split_once(": ") {
         Some((subject, cause)) if stored_error(cause) != cause => {
@@ -210,7 +211,8 @@ async fn run_job(
     /// How long a stopping worker waits before it gives a job back. By then, the worker has stopped asking for jobs, so it
     /// does not receive the same job again.
     const STOP_TIME: Duration = Duration::from_millis(200);
-    // The subject of a NATS message can be longer than the key of a publish.
+    // Check that the output can have the job's key. A job from NATS has its subject as its key, which can be longer
+    // than a publish allows.
     if let (Some(topic), Some(Err(error))) = (&output, job.key.as_deref().map(check_key)) {
         let text = format!(
             "the command was not run, because its output cannot have the job's key in {topic}: {}; shorten the key, or \

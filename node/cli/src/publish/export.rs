@@ -47,7 +47,7 @@ pub(crate) fn run(options: &ExportOptions) -> anyhow::Result<()> {
 }
 
 async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
-    // A follower's list can lack the newest topics.
+    // Ask the leader first, because a follower's list can lack the newest topics.
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
     let (mut is_whole, mut records) = (true, 0);
     let mut queues = Vec::new();
@@ -56,7 +56,7 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
         for topic in page.iter().filter(|topic| topic.topic != super::import::MARKS) {
             if !std::mem::replace(&mut is_found, true) {
                 print_lines(&[Edge::Start])?;
-                // An older node lists no queues. The warning then lacks a number.
+                // Ignore an error: an older node cannot list queues. The warning then lacks the number of jobs.
                 queues = client.queues().await.unwrap_or_default();
             }
             warn_of_jobs(topic, &queues);
@@ -196,7 +196,8 @@ async fn export_topic(
     Ok(problems.is_empty())
 }
 
-/// NATS messages and dead letters can exceed the limits of a publish.
+/// Returns a warning if an import could not restore `record` as it is. NATS messages and dead letters can exceed the
+/// limits of a publish.
 fn problem(record: &RecordDetails) -> Option<&'static str> {
     if record.more_headers {
         Some("an import will leave out some headers, because only NATS clients can publish them")

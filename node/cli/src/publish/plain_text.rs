@@ -36,7 +36,7 @@ impl PlainText {
         }
     }
 
-    /// JSON has no NUL, so its encoding is never in doubt.
+    /// Creates a converter for JSON input. JSON has no NUL, so its encoding is never ambiguous.
     pub(super) fn of_json() -> Self {
         Self {
             is_json: true,
@@ -67,7 +67,8 @@ impl PlainText {
                 .decoder
                 .insert(Decoder::detect(&start))
                 .decode(&start, is_last);
-            // Text in another encoding that is misread as UTF-16 yields characters from U+2000 up.
+            // Detect a wrong guess of UTF-16: text in another encoding that is misread as UTF-16 yields characters from
+            // U+2000 up.
             let decoded = String::from_utf8_lossy(&text);
             if !self.is_json
                 && text != start

@@ -1,4 +1,5 @@
-//! `wiber queues purge` and `delete`. Each takes several commits, because dead and delayed jobs are stored apart.
+//! `wiber queues purge` and `delete`. Each takes several commits, because dead and delayed jobs are stored separately
+//! from the queue's other jobs.
 
 use anyhow::{Context as _, bail};
 use wiber_client::{Client, JobFilter, JobStatus, QUEUE_GROUP, Steering, TopicAction, TopicChange};
@@ -54,7 +55,7 @@ pub(super) async fn delete(client: &Client, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails if a group other than `own` would lose its records.
+/// Fails if a consumer group other than `own` would lose its records.
 async fn refuse_other_readers(client: &Client, topic: &str, own: Option<&str>) -> anyhow::Result<()> {
     let groups = client.groups_detailed(Some(topic)).await?;
     if let Some(other) = groups

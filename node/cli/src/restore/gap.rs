@@ -61,7 +61,7 @@ impl Gap {
             }
         } else if entry.kind == EntryKind::Upkeep && !Upkeep::is_chunk(&payload) {
             self.format = self.format.max(Upkeep::log_format(&payload));
-            // An earlier restore has counted this time already.
+            // Exclude the time in this gap entry, because an earlier restore has already accounted for it.
             if let Upkeep::Gap(ms) = Upkeep::decode(payload)? {
                 self.lead_ms = self.lead_ms.map(|lead_ms| lead_ms.saturating_add_unsigned(ms));
             }

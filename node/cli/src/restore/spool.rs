@@ -52,7 +52,7 @@ fn cannot_write() -> String {
 }
 
 impl Spool {
-    /// The file has no name, so not even a crash leaves it behind.
+    /// Creates the spool. Its file has no name, so not even a crash leaves it behind.
     pub(super) fn new() -> anyhow::Result<Self> {
         let file = BufWriter::new(tempfile::tempfile().with_context(cannot_write)?);
         Ok(Self {

@@ -22,7 +22,7 @@ use crate::{admin::ask_within, end::End, exit::Interrupted, nodes::OwnCluster, r
 const REQUEST_BYTES: usize = 1 << 20;
 const REQUEST_BATCHES: usize = 64;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// The restore gives up if no node takes a request for this long.
+/// The restore gives up if no node accepts a request for this long.
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 

@@ -252,7 +252,8 @@ fn report(export: &Export) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Rights are granted by topic name, so the rights for a topic's old name do not apply to its new name.
+/// Returns a warning for each renamed topic. Rights are granted by topic name, so the rights for the old name do not
+/// apply to the new name.
 fn rights(export: &Export, olds: &[String], news: &[String]) -> anyhow::Result<String> {
     let mut text = String::new();
     for (old, new) in olds.iter().zip(news).filter(|(old, new)| old != new) {

@@ -55,7 +55,7 @@ impl Watcher {
         self.node.replace(row.map(|row| row.address.clone()));
     }
 
-    /// Returns the last known findings, and notes which node to ask next.
+    /// Returns the last known findings, and chooses the node to ask next.
     pub(super) fn newest(&self, report: &Report<'_>) -> Attention {
         self.aim(report);
         let mut attention = self.known.borrow().clone();
@@ -84,7 +84,7 @@ impl Watcher {
                 GroupList { deferred, .. } = groups;
                 attention
             }
-            // An older node has no such reports.
+            // Treat a permanent refusal as "nothing to report", because older nodes have no such reports.
             Ok(Err(refusal)) if !refusal.may_pass => Attention::default(),
             _ => Attention {
                 items: vec![AttentionItem::new(
@@ -133,7 +133,8 @@ impl Watcher {
     }
 }
 
-/// Keeps the marks that isolate right-to-left names in a sentence.
+/// Replaces control characters and white space by spaces. Keeps the Unicode marks that isolate right-to-left names in a
+/// sentence.
 fn printable(sentence: &str) -> String {
     sentence.replace(|letter: char| letter.is_control() || letter.is_whitespace(), " ")
 }

@@ -28,9 +28,9 @@ impl WaitLimit {
         }
     }
 
-    /// Notes the `statuses` after the time `waited`, and returns whether to give up.
+    /// Records the nodes' `statuses` after the time `waited`, and returns whether to give up.
     pub(super) fn is_over(&mut self, statuses: &[&NodeStatus], waited: Duration) -> bool {
-        // Only a leader knows how far the log goes.
+        // Take the commit index from a leader, because only a leader knows how far the log goes.
         let leaders = statuses.iter().filter(|status| status.role == Role::Leader);
         let committed = leaders.map(|status| status.commit_index).max();
         for (status, committed) in statuses.iter().filter_map(|status| Some((status, committed?))) {

@@ -1,4 +1,4 @@
-//! Asks a node whether it serves.
+//! Asks the nodes whether they are ready to serve.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ pub(super) fn copying(report: &super::Report<'_>) -> Vec<String> {
     .collect()
 }
 
-/// Returns the nodes that have not joined a restored cluster yet. Until then, they are no members.
+/// Returns the nodes that have not joined a restored cluster yet. Until they join, they are not members.
 pub(super) fn awaited(report: &super::Report<'_>, is_configured: bool) -> Vec<String> {
     let statuses = report.rows.iter().filter_map(super::NodeRow::status);
     let advice = "start it with --rebuild, or take it out of cluster.yaml";
@@ -72,7 +72,8 @@ pub(super) fn awaited(report: &super::Report<'_>, is_configured: bool) -> Vec<St
         .collect()
 }
 
-/// Returns the members whose `cluster.yaml` the leader could compare, but has not yet. Until then, the retention is not settled.
+/// Returns the members whose `cluster.yaml` the leader has not yet compared with its own, although it could. Until that
+/// comparison, the retention setting is not final.
 pub(super) fn not_compared(report: &super::Report<'_>) -> Vec<String> {
     let statuses = || report.rows.iter().filter_map(super::NodeRow::status);
     let leaders = statuses().filter(|status| status.role == Role::Leader);

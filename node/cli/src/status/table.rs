@@ -144,7 +144,7 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus, verdict: &Verdict) -> Cell {
         } else {
             ODD
         };
-    // The node's own warning says the same.
+    // Drop the node's own "no majority" warning if `cut_off` already says the same.
     let is_said = |warning: &&String| cut_off.is_some() && warning.starts_with("no majority");
     let warnings: Vec<String> = status
         .warnings

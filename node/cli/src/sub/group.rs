@@ -114,10 +114,11 @@ pub(super) async fn follow(
         }
         goes_on &= records.write()?;
         if let Some(restart) = member.restart() {
-            // The offsets in `written` may name other records now.
+            // Acknowledge nothing after a restart, because the offsets in `written` may now refer to other records.
             warn(&format!("{restart}; joining the group again"));
         } else if !args.no_ack {
-            // Gaps split the offsets into many ranges, which must not wait for each other's commit.
+            // Acknowledge the ranges concurrently. Gaps can split the offsets into many ranges, and each range would
+            // otherwise wait for the previous commit.
             let ack = |offsets| acknowledge(member.handle(), offsets);
             let acks: JoinSet<()> = ranges(written).into_iter().map(ack).collect();
             acks.join_all().await;

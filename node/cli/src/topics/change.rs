@@ -52,7 +52,8 @@ impl Target {
 
     async fn send(&self, op: &TopicAction, json: bool, client: &Client) -> anyhow::Result<()> {
         let name = &self.topic;
-        // Deleting an unknown topic succeeds, which would look as if the matching topics were gone.
+        // Reject a pattern. Deleting an unknown topic succeeds, so the user would think that the matching topics are
+        // gone.
         if *op == TopicAction::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
             bail!(usage(format!(
                 "`{name}` is a pattern; delete each topic by its name"

@@ -20,7 +20,7 @@ pub(super) fn open(url: &str) {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    // In a process group of its own, the browser survives Ctrl-C.
+    // Give the browser its own process group, so that it survives Ctrl-C.
     if let Err(error) = command.process_group(0).spawn() {
         warn(&format!(
             "cannot open the page with {}: {error}",

@@ -20,7 +20,7 @@ pub(super) struct ClaimedResources {
 }
 
 impl ClaimedResources {
-    /// Returns false if another `wiber up` has the port. A port of another machine needs no claim.
+    /// Claims a port. Returns false if another `wiber up` has claimed it. A port of another machine needs no claim.
     pub(super) fn port(&mut self, host: &str, port: u16) -> bool {
         match UdpSocket::bind((host, port)) {
             Ok(socket) => self.ports.push(socket),

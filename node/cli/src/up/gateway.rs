@@ -94,7 +94,7 @@ pub(super) async fn run(
     };
     relayed.transpose().context("cannot read the gateway's output")?;
     match status.code() {
-        // The gateway has printed the reason of an error.
+        // Only pass the exit code on, because the gateway has already printed the reason for any error.
         Some(code) => Ok(u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from)),
         None => bail!(
             "the gateway ended ({status}); its nodes still run, and the next `wiber up` takes them over"
@@ -113,7 +113,8 @@ async fn relay(
     let mut held = String::new();
     while held.len() < MAX_HELD_BYTES {
         let Some(line) = lines.next_line().await? else {
-            // The start failed, or an option such as `--show-tokens` only prints something.
+            // Print the held-back output unless it is the gateway's address. Other output means that the start failed,
+            // or that an option such as `--show-tokens` only prints something.
             if !held.starts_with("Wiber: ") {
                 show(&held);
             }
@@ -129,7 +130,7 @@ async fn relay(
         cluster.config.display(),
         cluster.data_root.display()
     ));
-    // With a public URL, the page opens only by a link with a token.
+    // Open no browser if there is a public URL, because the page then opens only through a link with a token.
     if !options.no_open
         && options.gateway.public_url.is_none()
         && let Some(url) = held.split_whitespace().find(|word| word.starts_with("http"))

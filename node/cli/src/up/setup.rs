@@ -64,7 +64,7 @@ pub(super) fn config(
     {
         bail!("--node-port is for a new configuration; change the ports in {name}");
     }
-    // The gateway takes over the nodes that already run with this data.
+    // Check only the stopped nodes, because the gateway adopts the nodes that already run with this data.
     let stopped: Vec<_> = (file.nodes.iter())
         .filter(|node| !is_running(&options.data_root, node))
         .collect();
@@ -210,7 +210,7 @@ pub(super) fn temporary_config(claims: &mut ClaimedResources) -> anyhow::Result<
         .into_iter()
         .flat_map(|start| (start..start + 99).step_by(3))
         .collect();
-    // A client of an earlier test may still try that test's addresses.
+    // Try the ports in random order, because a client of an earlier test may still connect to that test's addresses.
     firsts.shuffle(&mut rand::rng());
     for first in firsts {
         let line = |at: u16| {
@@ -357,7 +357,8 @@ fn claim_free(port: u16, claims: &mut ClaimedResources) -> bool {
 }
 
 fn is_free(port: u16) -> bool {
-    // On macOS, a port on all addresses can be opened although another program has it on one address.
+    // Test both addresses: on macOS, binding a port on all addresses succeeds even if another program has bound it on
+    // one address.
     [Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED]
         .iter()
         .all(|host| TcpListener::bind((*host, port)).is_ok())

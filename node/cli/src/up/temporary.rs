@@ -36,7 +36,7 @@ const PREFIX: &str = "wiber-temporary-";
 const CONFIG: &str = "cluster.yaml";
 const GATEWAY_LOG: &str = "gateway.log";
 const POLL: Duration = Duration::from_millis(20);
-/// These variables describe another cluster.
+/// Environment variables that describe another cluster, and so must not apply to the temporary one.
 const FOREIGN_VARIABLES: &str = "WIBER_USER WIBER_PASSWORD WIBER_PASSWORD_FILE WIBER_TLS_CA WIBER_TLS_CERT WIBER_TLS_KEY \
                                  WIBER_PUBLIC_URL WIBER_NATS_LISTEN WIBER_RESTART_NODES";
 
@@ -132,7 +132,8 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
     )
 }
 
-/// Tokio's own reader would keep the runtime from ending.
+/// Waits until stdin is closed. Reads on a plain thread, because Tokio's stdin reader would keep the runtime from
+/// ending.
 async fn stdin_closed() {
     let (sender, closed) = oneshot::channel::<()>();
     std::thread::spawn(move || drop((io::copy(&mut io::stdin(), &mut io::sink()), sender)));
@@ -178,7 +179,7 @@ fn is_locked(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Kills the nodes that use a folder, and waits for their ends.
+/// Kills the nodes that use a folder, and waits until they have exited.
 async fn kill_nodes(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path().join(LOCK_FILE);

@@ -34,7 +34,7 @@ fn restore_piped(target: &Cluster, backup: &[u8]) -> (Option<i32>, String, Strin
     command.arg("--data-root").arg(target.data_root());
     let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut running = pipes.stderr(Stdio::piped()).spawn().expect("the command runs");
-    // The command may end before it has read everything.
+    // Ignore a write error, because the command may exit before it has read everything.
     drop(running.stdin.take().expect("piped").write_all(backup));
     code_and_output(&running.wait_with_output().expect("the command ends"))
 }
@@ -230,7 +230,7 @@ fn a_restore_replaces_stopped_nodes_only_by_a_whole_backup_and_keeps_their_data(
     fs::write(&file, &whole).expect("a file");
     let first = cluster.node_folder(0);
     fs::set_permissions(&first, fs::Permissions::from_mode(0o710)).expect("a folder");
-    // Only root can do this.
+    // Ignore the error, because only root can change the owner.
     drop(chown(&first, Some(4_242), None));
     let owner = first.metadata().expect("a folder").uid();
     let (code, said, errors) = replace(&cluster, "n1");
@@ -242,7 +242,7 @@ fn a_restore_replaces_stopped_nodes_only_by_a_whole_backup_and_keeps_their_data(
     assert_eq!(kept, old, "{said}");
     assert_eq!(first.metadata().expect("a folder").mode() & 0o777, 0o710);
     assert_eq!(first.join("log").metadata().expect("a folder").uid(), owner);
-    // Once more, into the link.
+    // Restore once more, this time into the node whose folder is a symbolic link.
     assert_eq!(replace(&cluster, "n2").0, Some(0));
     assert!(cluster.node_folder(1).is_symlink() && disk.join("identity.json").exists());
     (0..3).for_each(|at| cluster.start_node(at));

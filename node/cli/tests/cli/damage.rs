@@ -1,4 +1,5 @@
-//! Damages the files that a start needs beside the log's segments. `wiber clean` makes the snapshot at the cut.
+//! Tests damage to the files, other than log segments, that a node needs to start. The tests run `wiber clean` to
+//! create the snapshot at the log's cut (its truncated start).
 
 use std::{fs, path::Path, time::Duration};
 
@@ -30,7 +31,8 @@ fn a_single_node_writes_its_lost_files_again_from_memory() {
     let mut cluster = with_cut(1);
     let folder = cluster.node_folder(0);
     let (flipped, truncated) = (["origin.json"], ["identity.json", "log/committed", "log/deleted"]);
-    // A flipped bit in `log/start` would not be counted, because the test of the disk writes that file anyway.
+    // Delete `log/start` instead of flipping a bit in it. A flipped bit would not be counted, because the node's disk
+    // check rewrites that file anyway.
     let deleted = ["index/cut", "log/vote", "log/start", "lamport"];
     for name in flipped {
         flip_bit(&folder.join(name));
@@ -70,7 +72,7 @@ fn a_node_takes_a_snapshot_from_beyond_the_end_of_its_log() {
     cluster.kill(away);
     cluster.wait_for_leader();
     cluster.ok("pub people --key bob later");
-    // The command waits for the stopped node, but the others make their cut.
+    // The command times out waiting for the stopped node, but the other nodes still cut (truncate) their logs.
     cluster.run(&["clean", "--timeout", "1s"]);
     let cut = |at| fs::read(cluster.node_folder(at).join("index/cut")).ok();
     wait_for("the others have a later cut", Duration::from_mins(1), || {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, numbered};
 
-/// Returns what an export must keep.
+/// Returns the fields of each record that an export must preserve.
 fn content(cluster: &Cluster) -> Vec<[Value; 8]> {
     let of_line = |line: &str| {
         let line: Value = serde_json::from_str(line).expect("JSON");

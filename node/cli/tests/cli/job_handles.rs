@@ -23,7 +23,7 @@ async fn receipt(client: &Client) -> Checked<String> {
     Ok(job.and_then(|job| job.receipt).ok_or("no job")?)
 }
 
-/// Does `count` jobs. The result of each is its data.
+/// Pulls and completes `count` jobs. Each job's result is its own data.
 async fn echo(client: &Client, mut count: usize) -> Checked {
     let group = client.group("q", "workers").deadline(TIMEOUT);
     while count > 0 {
@@ -195,7 +195,8 @@ async fn a_wait_leaves_a_node_that_is_frozen_or_cut_off() -> Checked {
         let (waiter, worker) = (client(&cluster), client(&cluster));
         worker.enqueue("q", NewJob::new("x").id("j")).await?;
         let work = async {
-            // A new client uses the first node. This wait ends after that node has got the other one.
+            // A new client connects to the first node. Once this second wait has ended, that node has also received the
+            // earlier wait.
             assert_eq!(waiter.job("q", "unknown").ended().await?, None);
             if is_frozen {
                 cluster.signal(0, Signal::STOP);

@@ -115,7 +115,7 @@ fn the_memory_request_covers_the_manuals_table_for_the_pods_limits() {
     let request =
         set["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["memory"].as_str();
     let request_mib = number(request.unwrap().trim_end_matches("Gi")).unwrap() << 10;
-    // The alert fires at 90%.
+    // Stay below 90% of the request, at which the alert fires.
     assert!(rows.iter().map(|row| row[2].unwrap()).sum::<u64>() < request_mib * 9 / 10);
     assert!(MANUAL.contains(&format!("The request of {}", request.unwrap())));
 }

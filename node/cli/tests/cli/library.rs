@@ -34,7 +34,8 @@ pub(crate) fn kill_leader<T>(cluster: &mut Cluster, work: &[JoinHandle<T>]) {
     cluster.start_node(leader);
 }
 
-/// Hands out the steps of some work, so that the work has begun and cannot have ended when a leader is killed.
+/// Limits how many steps a workload may take, so that the workload has begun but cannot have ended when a leader is
+/// killed.
 #[derive(Clone)]
 pub(crate) struct Throttle(Arc<Semaphore>);
 

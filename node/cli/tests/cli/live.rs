@@ -144,7 +144,7 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
             listen(by_origin, RECORDS)
         )
     };
-    // A thousand commits in a row take most of a minute on a busy disk.
+    // Use a longer timeout, because a thousand commits in a row take most of a minute on a busy disk.
     let (((one, _), (many, losses), (by_origin, _)), ()) =
         tokio::time::timeout(TIMEOUT * 4, async { tokio::join!(listening, chaos) })
             .await

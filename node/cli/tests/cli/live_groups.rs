@@ -109,7 +109,7 @@ async fn a_record_nacked_too_often_becomes_a_dead_letter_and_groups_can_be_moved
     let mut next = async || in_time(member.next_record()).await;
     let second = next().await.expect("a record");
     assert_eq!((second.offset, second.delivery), (2, Some(1)));
-    // The group goes on while the leader writes the dead letter.
+    // Poll for the dead letter, because the group continues while the leader is still writing it.
     let dead = in_time(async {
         loop {
             let dead = all(&client, Read::new("dead.t.g", ReadFrom::Last)).await;

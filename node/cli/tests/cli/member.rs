@@ -65,7 +65,8 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     cluster.signal(old, Signal::STOP);
     wait_for("another node leads", TIMEOUT, || cluster.leader_among(&others));
     publish(&client, 4..=4).await;
-    // A node that is back within a few election timeouts keeps its members.
+    // Wait until the new leader has dropped the member. If the frozen node came back within a few election timeouts, it
+    // would keep its members.
     in_time(async {
         while !client
             .groups(Some("t"))

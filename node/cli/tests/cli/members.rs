@@ -69,7 +69,8 @@ fn without_a_majority_the_command_says_which_nodes_do_not_answer() {
     for at in &others {
         cluster.kill(*at);
     }
-    // Until the leader misses the others, it begins the removal, and then waits only for the voter that stays.
+    // Wait until the leader notices that the others are gone. Before that, it would begin the removal, and then wait
+    // only for the remaining voter.
     wait_for("a lost majority", TIMEOUT, || {
         (cluster.run(&["members"]).0 == Some(1)).then_some(())
     });

@@ -16,7 +16,8 @@ const ROUNDS: i64 = 6;
 const TRANSFERS_PER_ROUND: i64 = 400;
 /// Each worker takes the jobs of one topic, and finishes them into the next one.
 const CHAIN: [&str; 4] = ["transfers", "debits", "credits", "booked"];
-/// With this variable, the test's program is a worker. It has the worker's place in the chain, and the nodes' addresses.
+/// If this environment variable is set, the test program runs as a worker. The value has the worker's position in the
+/// chain, and the nodes' addresses.
 const WORKER: &str = "WIBER_TEST_WORKER";
 
 /// Returns the payer, the receiver and the amount of a transfer. Two transfers in a row have the same payer.
@@ -32,7 +33,8 @@ fn keyed(topic: &str, account: i64, number: i64) -> Publish {
     Publish::new(topic, number.to_string()).key(account.to_string())
 }
 
-/// The results have no ids, so only the finish keeps them from being stored twice.
+/// Handles one job of a transfer. The results have no ids, so only the atomic finish (acknowledgement and results in
+/// one commit) keeps them from being stored twice.
 async fn book(client: Client, stage: usize, job: RecordDetails) -> Result<Vec<Publish>, JobError> {
     let number = job.text.parse()?;
     let (payer, receiver, amount) = transfer(number);

@@ -29,10 +29,10 @@ fn the_examples_of_the_manual_work_outside_the_workspace() {
     fs::write(project.path().join("src/bin/worker.rs"), worker).unwrap();
     fs::write(project.path().join("src/main.rs"), example).unwrap();
     fs::write(project.path().join("Cargo.toml"), manifest).unwrap();
-    // The versions of the workspace are downloaded already.
+    // Reuse the workspace's lock file, because those versions are already downloaded.
     fs::copy(root.join("Cargo.lock"), project.path().join("Cargo.lock")).unwrap();
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("outside");
-    // The build must not take the processors from the tests that run beside it.
+    // Run the build with `nice`, so that it does not take CPU time from the tests that run beside it.
     let mut build = Command::new("nice");
     build
         .args(["-n", "10", env!("CARGO"), "build", "--offline", "--target-dir"])

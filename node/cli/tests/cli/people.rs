@@ -18,7 +18,7 @@ async fn gather(feed: &mut NewsFeed, is_enough: impl Fn(&NewsPage) -> bool) -> N
     let mut all = NewsPage::default();
     let reading = async {
         while !is_enough(&all) {
-            // An election can outlast one call.
+            // Ignore errors, because an election can outlast one call.
             if let Ok(page) = feed.next().await {
                 assert!(!page.lost);
                 all.news.extend(page.news);

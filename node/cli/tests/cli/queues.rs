@@ -117,7 +117,7 @@ fn dead_jobs_are_named_by_their_own_offsets_and_a_new_group_mentions_those_that_
     for key in ["a", "b", "c", "d", "e"] {
         cluster.ok(&format!("pub --queue q --key {key} job"));
     }
-    // Only the first job succeeds, so no dead letter has the offset of its job.
+    // Let only the first job succeed, so that each dead letter's offset differs from the offset of its job.
     let running = worker(&cluster, "--parallel 1", "[ $WIBER_OFFSET = 1 ]");
     await_count(&cluster, "dead", 4);
     drop(running);
@@ -155,7 +155,7 @@ async fn the_wait_for_a_delayed_job_ends_when_that_is_cancelled_or_dead() {
     cluster.ok("pub --queue q --id off --delay 1h job");
     let awaited = client.result_of("q", "off");
     let cancel = async {
-        // Another wait takes as long to see the delay.
+        // Poll with another wait until it reports the delay. By then, `awaited` has had time to see the delay, too.
         while !client
             .result_of("q", "off")
             .wait(Duration::from_secs(1))
@@ -293,7 +293,7 @@ async fn the_loop_drops_a_cancelled_handler_before_the_next_job_of_its_key_start
     struct Guard(mpsc::Sender<String>, u64);
     impl Drop for Guard {
         fn drop(&mut self) {
-            // The second job ends after the test.
+            // Ignore the error, because the second job ends after the test.
             drop(self.0.try_send(format!("end {}", self.1)));
         }
     }

@@ -12,7 +12,8 @@ fn every_released_command_has_its_released_flags() {
             .output()
             .unwrap();
         let help = String::from_utf8(output.stdout).unwrap();
-        // An unknown action would be read as a name, and print the help of its parent.
+        // Check the usage line, because an unknown action would be read as a name and print the help of its parent
+        // command.
         assert!(
             help.contains(&format!("Usage: wiber {command}")),
             "{command}: {help}"

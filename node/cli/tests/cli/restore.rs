@@ -32,7 +32,7 @@ fn worker(cluster: &Cluster, queue: &str, script: &str) -> Process {
     )
 }
 
-/// Makes the queue `mails`, in which each job has its state as its id. Returns the worker of the running job.
+/// Creates the queue `mails`, in which each job's id is the name of its state. Returns the worker of the running job.
 fn fill(cluster: &Cluster) -> Process {
     cluster.ok("queues set mails --backoff 1h --ack-timeout 1h --lanes 1");
     let worker = worker(
@@ -88,7 +88,7 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
     cluster.stdout_of(&["backup", &late]);
     let (code, _, hint) = cluster.run(&["restore", &late, "--topic", "mails"]);
     assert!(code == Some(1) && hint.contains("--before-entry"), "{hint}");
-    // The dead letters that a restore has left do not hinder the next one.
+    // Restore again: the dead letters from the first restore must not block the second.
     cluster.stdout_of(&restore);
     cluster.ok("topics delete mails --yes");
     cluster.ok("queues set mails");
@@ -147,7 +147,7 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
     }
 }
 
-/// A token that had expired was readable again after a restore.
+/// Regression: an expired token was readable again after a restore.
 #[test]
 fn a_token_that_has_expired_since_the_backup_stays_expired() {
     let cluster = Cluster::start(1);
@@ -158,7 +158,8 @@ fn a_token_that_has_expired_since_the_backup_stays_expired() {
     wait_for("the expiry", TIMEOUT, || {
         (cluster.ok("history tokens -f %s") == "lasting").then_some(())
     });
-    // The gap is exact only to the time of a commit.
+    // Wait a little longer, because the restore measures the time since the backup only to within the duration of a
+    // commit.
     thread::sleep(std::time::Duration::from_millis(500));
 
     cluster.ok(&format!("restore {} --topic tokens --as copy", file.display()));
@@ -170,7 +171,7 @@ fn a_token_that_has_expired_since_the_backup_stays_expired() {
     assert_eq!(restored.ok("history tokens -f %s"), "lasting");
 }
 
-/// The old times of restored messages made the search by time skip the messages of other topics.
+/// Regression: the old timestamps of restored messages made the search by time skip the messages of other topics.
 #[test]
 fn a_reader_of_a_pattern_finds_the_messages_before_a_restore_by_their_time() {
     let cluster = Cluster::start(1);

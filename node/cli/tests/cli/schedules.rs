@@ -67,7 +67,7 @@ fn a_misread_expression_is_accepted_and_reported_until_it_is_corrected() {
             "asia/TOKYO",
         ])
     };
-    // A deploy repeats its declaration.
+    // Declare the schedule twice, as repeated deploys would.
     for _ in 0..2 {
         let (code, _, stderr) = set("*/90 * * * *");
         assert!(code == Some(0) && stderr.contains("--every 90m"), "{stderr}");
@@ -96,7 +96,7 @@ fn a_restored_backup_goes_on_with_its_schedules_also_after_cleaning() {
     let cluster = Cluster::start(1);
     cluster.ok("schedules set hourly t --every 1h");
     cluster.ok("schedules set tick t --every 200ms");
-    // The declarations are then only in the snapshot.
+    // Clean the log, so that the declarations remain only in the snapshot.
     cluster.ok("clean");
     let (before, file) = (listed(&cluster), cluster.path("backup"));
     cluster.stdout_of(&["backup", file.to_str().unwrap()]);

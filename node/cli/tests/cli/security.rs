@@ -19,7 +19,7 @@ use wiber_client::{Connector, Credentials};
 use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
 
 const DOCUMENT: &str = include_str!("../../../../docs/rights.md");
-/// With this setting, the tests are strangers although they run on the nodes' machine.
+/// With this setting, the nodes do not trust the tests' connections, although the tests run on the nodes' machine.
 const STRICT: &str = ", trust_loopback: false";
 
 impl Cluster {

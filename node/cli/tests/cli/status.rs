@@ -74,7 +74,7 @@ fn a_running_node_that_is_no_member_is_a_problem() {
         is_replaced.then_some(())
     });
     cluster.start_node(0);
-    // Until the leader has refused it, n1 "is not a member yet".
+    // Wait for the refusal. Until the leader has refused n1, the status says that n1 "is not a member yet".
     let table = wait_for("n1 is refused", TIMEOUT, || {
         let (code, table, errors) = code_and_output(&cluster.wiber(&["status"]));
         assert_eq!(code, Some(1));

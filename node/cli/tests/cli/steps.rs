@@ -41,7 +41,8 @@ fn shows(cluster: &Cluster, line: &str, parts: &[&str]) {
     }
 }
 
-/// Leaves the job `a` with a value, a progress and an early signal, asleep for one of two children.
+/// Sets up the job `a` with a step value, a progress and an early signal. One of its two children is done, and the job
+/// still sleeps for the other.
 async fn begin(cluster: &Cluster) -> Checked {
     cluster.ok("jobs add q x --id a");
     let (orders, receipt) = pull(cluster, "q").await?;

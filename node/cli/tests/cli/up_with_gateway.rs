@@ -156,7 +156,7 @@ fn a_closed_terminal_stops_the_gateway_and_its_nodes() {
     command.arg("--config").arg(cluster.config());
     let (mut gateway, _) = user.start(command.stdin(Stdio::piped()).stderr(Stdio::piped()));
     assert!(listens(cluster.port(0)));
-    // Writes to a closed terminal fail, and the signal comes twice.
+    // Simulate a closed terminal: writes to it fail, and SIGHUP arrives twice.
     drop(gateway.child.stderr.take());
     gateway.signal(Signal::HUP);
     gateway.signal(Signal::HUP);

@@ -62,7 +62,7 @@ fn a_worker_puts_a_failed_job_off_until_its_group_has_a_backoff_of_its_own() {
     });
     assert_eq!(cluster.ok("history dead.jobs.g"), "");
 
-    // The worker's own delays would take over two minutes.
+    // Turn off the backoff, because the worker's default delays would take over two minutes.
     cluster.ok("groups set jobs g --backoff 0ms");
     cluster.ok("pub jobs second");
     wait_for("the last attempt", TIMEOUT, || {

@@ -114,8 +114,8 @@ impl Part {
         };
 
         let is_purged = match oldest {
-            // Tell a purge from replaced keys. A purge moves the topic's start up to the oldest record, while newer values
-            // of the imported keys leave a gap before that record.
+            // Distinguish a purge from replaced keys. A purge moves the topic's start up to the oldest record. Newer
+            // values of the imported keys instead leave a gap before that record.
             Some(oldest) => {
                 oldest.log_index > mark.log_index
                     && client

@@ -9,8 +9,11 @@ use super::{
     wait_for,
 };
 
-/// The requests of the table "Who may do what" that get no line, by their start. All others must get one.
-/// The table's `POST /restore` is empty. Only the request that begins or gives up a restore gets a line.
+/// The beginnings of the requests in the table "Who may do what" that get no audit line. All other requests must get
+/// one.
+///
+/// `POST /restore` is among them because the table's request is empty. Only a request that begins or aborts a restore
+/// gets a line.
 const ROUTINE: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
     PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,NEWS,REMOVED,RELAY,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
 
@@ -21,7 +24,8 @@ struct Lines<'a> {
 }
 
 impl Lines<'_> {
-    /// Returns the lines since the last call. The deletion of a topic marks their end.
+    /// Returns the audit lines since the last call. To find their end, the function deletes a topic and reads up to
+    /// that deletion's line.
     async fn take(&mut self) -> Vec<String> {
         assert!(may(self.cluster, "ops", "client", "TOPIC mark --delete").await);
         let is_mark = |line: &String| line.starts_with("delete topic object=mark ");
@@ -72,7 +76,7 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
         };
         lines.expect(request, parts).await;
         if !is_routine {
-            // The refusals of one user are limited.
+            // Spread the requests over several users, because the audit lines for one user's refusals are rate-limited.
             let user = match port {
                 "client"
                     if ["SCHEDULE", "JOB", "SEARCH", "REMOVE"]

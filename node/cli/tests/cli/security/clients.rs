@@ -95,7 +95,7 @@ fn idle_strangers_do_not_lock_users_out() {
     cluster.start_node(0);
     cluster.wait_until_ready();
     let mut idle = Vec::new();
-    // The admin port has 16 connections.
+    // Open more idle connections than the admin port's limit of 16.
     for _ in 0..40 {
         idle.push(TcpStream::connect(("127.0.0.1", cluster.port(0) + 100)).unwrap());
         assert_eq!(cluster.get(0, "/healthz").unwrap().0, 200);
@@ -175,7 +175,7 @@ fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
     expect("DELETE /api/topics/mails/delayed/admin", "", "200 OK");
 }
 
-/// Runs in namespaces of its own, so the node ends with the script.
+/// A shell script that runs in its own namespaces, so that the node ends with the script.
 const TWO_ADDRESSES: &str = r#"
     set -e
     ip link set lo up
@@ -211,7 +211,8 @@ fn has_namespaces() -> bool {
     works
 }
 
-/// The test runs itself again in a network of its own. There the node takes clients at the first address for its own machine's.
+/// The test reruns itself in its own network namespace. There, the node treats clients from the first address as coming
+/// from its own machine.
 #[tokio::test]
 async fn off_loopback_the_library_gives_its_password_only_to_a_node_with_users_and_without_tls() {
     const HOSTS: [&str; 2] = ["10.61.0.1", "10.61.0.2"];

@@ -22,7 +22,7 @@ async fn greeted(cluster: &Cluster) -> (TcpStream, Value) {
     (stream.into_inner(), info)
 }
 
-/// Begins TLS after `INFO`. The library begins it at once, so a relay takes `INFO` away.
+/// Starts TLS after the server's `INFO`. The library starts TLS at once, so a relay in between removes the `INFO`.
 async fn with_tls(cluster: &Cluster) -> impl AsyncRead + AsyncWrite + Unpin {
     let (mut node, _) = greeted(cluster).await;
     let relay = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
@@ -134,7 +134,7 @@ pub(super) async fn request_with_inbox(
 ) -> String {
     let password = cluster.text_of(&format!("certs/user-{user}.password"));
     let connect = json!({"verbose": false, "headers": true, "user": user, "pass": password.trim()});
-    // A body that begins like a block of headers is one.
+    // Treat a body that begins with `NATS/1.0` as a header block.
     let header_bytes = if body.starts_with("NATS/1.0") {
         body.len()
     } else {

@@ -22,7 +22,7 @@ async fn get(cluster: &Cluster, user: &str, path: &str, until: &str) -> String {
         .await;
     sent.and(stream.flush().await).expect("an open connection");
     let mut answer = Vec::new();
-    // A closed connection may end without the notice of TLS.
+    // Stop at an error, too, because a connection may close without a TLS `close_notify`.
     while let Ok(1..) = timeout(TIMEOUT, stream.read_buf(&mut answer))
         .await
         .expect("an answer in time")

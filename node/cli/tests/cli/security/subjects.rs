@@ -1,4 +1,4 @@
-//! A user whose rights name subjects of a stream is held to them on every port.
+//! Tests that a user whose rights name subjects of a stream is limited to those subjects on every port.
 
 use serde_json::json;
 use tokio::{
@@ -20,7 +20,7 @@ fn start() -> Cluster {
     start_with(r#""S", "s.a.>", "other", "dead.>", "_INBOX.>""#)
 }
 
-/// `of_shop` are the patterns of all rights of `shop`.
+/// Like `start`, but `of_shop` gives the patterns for all rights of the user `shop`.
 fn start_with(of_shop: &str) -> Cluster {
     let mut cluster = Cluster::of(1);
     cluster.open_nats_ports();
@@ -47,7 +47,7 @@ impl Client {
     pub(super) async fn line(&mut self) -> String {
         let mut line = String::new();
         let read = timeout(TIMEOUT, self.0.read_line(&mut line)).await;
-        // A closed connection may end without the notice of TLS.
+        // Treat an error as the end, because a connection may close without a TLS `close_notify`.
         read.expect("a line in time").map_or(String::new(), |_| line)
     }
 

@@ -67,7 +67,7 @@ async fn first_line(mut stream: Stream, request: &str) -> String {
     let mut lines = BufReader::new(stream).lines();
     loop {
         let line = lines.next_line().await.expect("a connection").expect("an answer");
-        // Rights are checked for the parts of a batch.
+        // Keep reading after `OK batch 1`, because rights are checked for the parts of a batch.
         if line != "OK batch 1" {
             return line;
         }
@@ -116,7 +116,7 @@ async fn may_request(connector: &Connector, port: u16, request: &str) -> bool {
     .await;
     match &answer[9..12] {
         "401" | "403" => false,
-        // A POST has reached its handler, which misses the JSON.
+        // Status 415 also counts as allowed: the POST has reached its handler, which rejects it for lack of JSON.
         "200" | "415" => true,
         _ => panic!("{request}: {answer}"),
     }
