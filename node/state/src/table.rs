@@ -50,7 +50,7 @@ pub struct Table {
     /// `(expiry time, offset)` of each record that has a time to live.
     expiries: BTreeSet<(u64, u64)>,
     light_rows: u64,
-    /// The offsets of the rows that are released results.
+    /// The offsets of the rows that are job results in a `results.<queue>` topic.
     results: List<1, false>,
     /// The sum of [`Row::bytes`].
     bytes: u64,
@@ -82,8 +82,8 @@ impl Table {
         self.keys.len()
     }
 
-    /// Returns how many rows count towards the limit of tracked records. Released results do not count. The count of
-    /// the other light rows is capped at the number of keys.
+    /// Returns how many rows count towards the limit of tracked records. Job results in `results.<queue>` do not count.
+    /// The other light rows (see `Row::is_light`) count at most once for each key.
     pub(super) fn limited_rows(&self) -> u64 {
         let results = self.result_count();
         self.records()
@@ -201,8 +201,8 @@ impl Table {
         if row.terms.priority != 0 {
             self.priorities.get_or_insert_default().add(row);
         }
-        // The offset can be below `lasting_below`: if an old row's date was corrected, a later checkpoint contains that
-        // row again.
+        // Lower `lasting_below` if needed. The row's offset can be below it, because a later checkpoint contains an old
+        // row again if that row's date was corrected.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
         self.pass_lasting();

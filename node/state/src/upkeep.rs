@@ -20,7 +20,7 @@ pub(crate) struct TopicPass {
     expired: Option<u64>,
     /// The log is deleted up to this entry.
     cut: Option<u64>,
-    /// The name of the topic at which the walk continues.
+    /// The name of the topic at which the pass continues.
     next: Arc<str>,
 }
 

@@ -5,7 +5,8 @@ use crate::mutant::Mutant;
 
 const ENTRIES: u64 = 1_200;
 
-/// Checks the state after each entry of a log. At the end of some index segments, goes on with a restored state.
+/// Checks the state after each entry of a random log. At the end of some index segments, replaces the state with one
+/// restored from its saved form.
 fn run(seed: u64) -> Result<(), Violation> {
     let mut log = if seed.is_multiple_of(2) {
         RandomLog::new(seed)
@@ -27,7 +28,7 @@ fn run(seed: u64) -> Result<(), Violation> {
     Ok(())
 }
 
-/// `WIBER_CHECK_SEEDS=10000` searches longer.
+/// Set `WIBER_CHECK_SEEDS=10000` to try more seeds.
 #[test]
 fn random_logs_keep_every_invariant() {
     let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());

@@ -29,12 +29,12 @@ const NACK: Verdict = Verdict::Nack {
     error: None,
 };
 
-/// A state with the queue `q`, and a leader that does all that is due.
+/// A state with the queue `q`, and a simulated leader that appends every entry that becomes due.
 #[derive(Default)]
 struct Case {
     state: State,
     clock_ms: u64,
-    /// The enqueued records, from which the leader copies the delayed ones.
+    /// The enqueued records. The simulated leader publishes a copy of a delayed record when it is due.
     sent: Vec<Record>,
     stored: super::restores::Records,
 }
@@ -59,7 +59,7 @@ fn job_with(id: &str, terms: Option<Terms>, delay_ms: Option<u64>) -> Record {
     }
 }
 
-/// Its key is the first letter of its id.
+/// Returns a job whose key is the first letter of `id`.
 fn job(id: &str) -> Record {
     job_with(id, Some(Terms::default()), None)
 }
@@ -219,7 +219,7 @@ impl Case {
         }
     }
 
-    /// Answers with a result or an error, and returns the outcome of that note.
+    /// Sends a worker's answer with a note (a result or an error), and returns the outcome of storing the note.
     fn answer(&mut self, receipt: Receipt, verdict: Verdict) -> PublishOutcome {
         self.apply(vec![
             work(&key(), WorkAction::Answer { receipt, verdict }),
@@ -232,7 +232,7 @@ impl Case {
         self.answer(receipt, verdict);
     }
 
-    /// Returns the numbers of the changed and the skipped jobs.
+    /// Retries or cancels the jobs with these ids. Returns how many jobs were changed, and how many were skipped.
     fn steer(&mut self, steering: Steering, ids: &[&str]) -> (u32, u32) {
         let serials = ids
             .iter()

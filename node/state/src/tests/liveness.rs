@@ -1,8 +1,9 @@
-//! Tests what must happen, where the other tests ask what must not.
+//! Tests liveness: that every job eventually ends. The other tests check safety.
 //!
-//! A random log mixes order, lanes, limits, crashing jobs, lost nodes and changes of settings. Meanwhile no job may be taken from
-//! a holder before its deadline. Then the faults stop, and one worker must bring every job to its end
-//! under the same order, lanes and limits. The log gets only the entries that a leader and that worker would append, so a missing wake-up is a failure, too.
+//! A random log mixes order, lanes, limits, crashing jobs, lost nodes and changes of settings. Meanwhile no job may be
+//! taken from a holder before its deadline. Then the faults stop, and one worker must bring every job to its end under
+//! the same order, lanes and limits. The log gets only the entries that a leader and that worker would append, so a
+//! missing wake-up is a failure, too.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use super::{
 };
 use crate::mutant::Mutant;
 
-/// The first entry of a random log in the newest format.
+/// The index of the first entry that a random log writes in the newest log format.
 const SWITCH: u64 = 801;
 /// A waiting pull looks at its node's state at least this often.
 const LOOK_MS: u64 = 1_000;
@@ -31,7 +32,8 @@ const MOST_ENTRIES: u64 = 20_000;
 /// The token, the delivery and the deadline of each job that a member holds, by offset.
 type Held = BTreeMap<u64, (u64, u64, u64)>;
 
-/// It changes when the group is deleted, which a sweep can do some entries after the request.
+/// Returns the group's id. The id changes when the group is deleted, which a sweep can do several entries after the
+/// request.
 fn group_id(log: &RandomLog) -> Option<u64> {
     log.state.consumers.get(&log.group).map(|group| group.id)
 }
@@ -66,13 +68,13 @@ fn may_take(record: &Record, offset: u64, token: u64) -> bool {
             WorkAction::Leave { token: leaving, .. } => leaving == token,
             _ => false,
         },
-        // It acknowledges by offset, or moves the group.
+        // A group command may take the job, because it can acknowledge by offset or move the group.
         Command::Group(_) => true,
         _ => false,
     }
 }
 
-/// Applies the random entries. Fails if one takes a job from its holder without a cause.
+/// Applies `entries` random entries. Fails if an entry takes a job from its holder without a valid cause.
 fn make_faults(log: &mut RandomLog, entries: u64) -> Result<(), String> {
     for _ in 0..SWITCH {
         log.step();
@@ -110,7 +112,7 @@ enum Worker {
     Nats,
 }
 
-/// The time after the faults.
+/// The phase of the test after the faults have stopped, in which one worker must finish all jobs.
 struct Calm {
     log: RandomLog,
     worker: Worker,
@@ -133,7 +135,7 @@ impl Calm {
         self.commit(vec![work(&self.key, action)]);
     }
 
-    /// Removes the earlier members, and ends the pauses. No limit is lifted.
+    /// Removes the earlier members, and resumes everything that is paused. All limits stay in place.
     fn begin(&mut self) {
         for token in 0..3 {
             let sent = u64::MAX;
@@ -147,7 +149,8 @@ impl Calm {
         if self.worker != Worker::Nats {
             let mut changes = GroupChanges::default();
             changes.paused = Some(false);
-            // Random settings seldom let several crashing jobs wait at once, so half of the runs get such ones.
+            // In half of the runs, use settings under which several crashing jobs wait at once. Random settings seldom
+            // have that effect.
             if self.log.one_in(2) {
                 (changes.max_deliveries, changes.backoff_ms) = (Some(8), Some(vec![self.log.below(200)]));
                 changes.backoff_crashes_from = Some(Some(1 + self.log.below(2)));
@@ -166,7 +169,8 @@ impl Calm {
                     lane: lane.clone(),
                     changes,
                 });
-                // The other settings of a lane that does not exist now can only be removed.
+                // If the lane is still paused, it does not exist now. The settings of such a lane can only be removed,
+                // so reset them all.
                 if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
                     let changes = (&wiber_protocol::settings::LanePolicy::DEFAULT.all()).into();
                     self.act(WorkAction::SetLane { lane, changes });
@@ -175,7 +179,8 @@ impl Calm {
         }
     }
 
-    /// Does what the leader and a person do: writes a dead letter, and drops one that parks its key.
+    /// Does the work of the leader and of an operator: writes a due dead letter, and drops a dead letter that keeps its
+    /// key locked.
     fn tend_letters(&mut self) -> Option<()> {
         let consumer = self
             .consumer()
@@ -200,7 +205,8 @@ impl Calm {
         Some(())
     }
 
-    /// Answers for one job. Some jobs still crash their worker, lose its node or hang, but only in their first attempts.
+    /// Sends the worker's answer for one job. Some jobs still crash their worker, lose the worker's node or hang, but
+    /// only in their first attempts.
     fn answer(&mut self) -> Option<()> {
         let group = self.consumer()?;
         let grant = group.handouts(group.holder(self.token)?, 0).next()?;
@@ -226,7 +232,7 @@ impl Calm {
         Some(())
     }
 
-    /// Joins, or asks for jobs if the node's state promises that this is worth a commit.
+    /// Joins the group, or requests jobs if the node's state shows that the request would have an effect.
     fn ask(&mut self) -> Option<()> {
         let (consumer, now_ms) = (self.consumer()?, self.now_ms);
         let plan = self
@@ -284,7 +290,7 @@ impl Calm {
         }
     }
 
-    /// Returns the counts while a job has not ended.
+    /// Returns the job counts, or `None` once all jobs have ended.
     fn open_jobs(&self) -> Option<JobCounts> {
         let (state, consumer) = (&self.log.state, self.consumer()?);
         let (topic, position) = (state.topics.get("S")?, state.position(&self.key, consumer));
@@ -354,7 +360,7 @@ fn run(seed: u64) -> Result<(), String> {
     .work_off()
 }
 
-/// `WIBER_CHECK_SEEDS=10000` searches longer.
+/// Set `WIBER_CHECK_SEEDS=10000` to try more seeds.
 #[test]
 fn healthy_workers_keep_their_jobs_and_every_job_ends() {
     let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(24, |seeds| seeds.parse().unwrap());

@@ -166,7 +166,8 @@ fn all_priorities_share_the_limits() {
     assert_eq!(queue.pull(9), [4]);
 }
 
-/// An entry of these tests visits at most 8 records, so a search through the backlog would need thousands.
+/// In these tests, applying an entry visits at most 8 records. So finding the urgent job by scanning the backlog would
+/// take thousands of entries.
 #[test]
 fn an_urgent_job_behind_200_000_others_starts_at_once() {
     for (backlog, urgent) in [(0, 1), (-1, 0)] {
@@ -189,7 +190,7 @@ fn a_queue_that_is_made_anew_finds_the_priorities_that_its_filter_selects() {
     }
     queue.act_with(GroupAction::Delete, record("t", |_| ()));
     queue.set(|group| group.keys = Some("a".into()));
-    // The first request makes the filter take effect.
+    // Pull twice, because a new filter takes effect only with the first request.
     assert_eq!([queue.pull(2), queue.pull(2)].concat(), [14, 1]);
 }
 

@@ -34,9 +34,9 @@ pub(super) struct RandomLog {
     clock_ms: u64,
     downtime_ms: u64,
     newest_format: u32,
-    /// The number of lanes in a log that is mostly about jobs. 0 in any other.
+    /// The number of lanes, in a log that is mostly about jobs. 0 in any other log.
     lanes: u64,
-    /// The group that such a log is about.
+    /// The group that a log about jobs mainly uses.
     pub group: Key,
 }
 
@@ -114,7 +114,7 @@ impl RandomLog {
         Key::group(topic, if name == NAMES[0] { &self.group.name } else { name })
     }
 
-    /// Keeps the log from switching beyond this format, which is 4 or later.
+    /// Limits the log to the formats up to `newest_format`, which must be 4 or later.
     pub(super) fn up_to_format(self, newest_format: u32) -> Self {
         Self {
             newest_format,
@@ -169,7 +169,7 @@ impl RandomLog {
         self.below(count) == 0
     }
 
-    /// Returns a number from 1 to `most` in one of `count` calls.
+    /// With a probability of 1 in `count`, returns a random number from 1 to `most`. Otherwise returns `None`.
     fn sometimes(&mut self, count: u64, most: u64) -> Option<u64> {
         self.one_in(count).then(|| 1 + self.below(most))
     }
@@ -517,7 +517,8 @@ impl RandomLog {
         let pending: Vec<_> = old.iter().flat_map(|old| old.open_records()).collect();
         let op = match self.below(if replaces == 0 { 1 } else { 40 }) {
             0..3 => {
-                // A consumer keeps its policy, and has rules only with explicit acknowledgements.
+                // An existing consumer keeps its acknowledgement policy. Only a consumer with explicit acknowledgements
+                // can have order by key or dead letters.
                 let ack_policy = policy.or(self.pick([
                     AckPolicy::None,
                     AckPolicy::All,
@@ -589,7 +590,8 @@ impl RandomLog {
         Some(stream(StreamOp::Consumer(name.into(), op)))
     }
 
-    /// Answers for a record that a member holds. An acknowledgement may be a finish with a result.
+    /// Returns a worker's answer for a record that a member holds. An acknowledgement may come with a result in one
+    /// atomic batch (a finish).
     fn answer(&mut self, topic: &str) -> Option<Vec<Record>> {
         let key = Key::group(topic, self.pick(NAMES)?);
         let group = self.state.consumers.get(&key)?;
@@ -627,7 +629,7 @@ impl RandomLog {
         )
     }
 
-    /// Writes a dead letter that is due, or settles one.
+    /// Returns a record that stores a due dead letter, or that redrives or drops a dead letter.
     fn dead_letter(&mut self, topic: &str) -> Option<Record> {
         let name = self.pick(NAMES)?;
         let key = self.pick([
@@ -645,7 +647,8 @@ impl RandomLog {
             consumer.parked().next().map(|(letter, _)| letter),
         );
         let Some(offset) = due.map(|due| due.offset) else {
-            // The broker redrives no record that the topic has not had.
+            // Cap the offset at the topic's high watermark, because the broker never redrives a record that the topic
+            // has not had.
             let any = Letter {
                 dead_offset: self.offset(&key.dead_topic()),
                 offset: self.offset(topic).min(self.state.topics.high_watermark(topic)),

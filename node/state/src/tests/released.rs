@@ -1,8 +1,8 @@
-//! Tests that the entries of released log formats are applied as their releases applied them. A node that decided otherwise
-//! would differ from the others in its cluster, and from its own past after a restart.
+//! Tests that entries of released log formats are applied exactly as their releases applied them. Otherwise a node's
+//! state would differ from that of the other nodes, and from its own state before a restart.
 //!
-//! Release 6999ccec has computed the checksums, from the same random logs. They pass through the log formats 1 to 4. A change
-//! of the generator must leave these logs as they are.
+//! The expected checksums come from running the same random logs on release 6999ccec. The logs pass through the log
+//! formats 1 to 4. A change of the generator must not alter these logs.
 
 use super::random_log::RandomLog;
 
@@ -47,7 +47,7 @@ fn logs_about_jobs_give_the_released_outcomes_and_states() {
     );
 }
 
-/// Release a80f61d9 has computed this checksum.
+/// The expected checksum comes from running the same logs on release a80f61d9.
 #[test]
 fn logs_about_queues_give_the_released_outcomes_and_states_of_format_5() {
     let sum = (0..4).fold(0, |sum, seed| sum ^ checksum(RandomLog::of_queue(seed), 5));

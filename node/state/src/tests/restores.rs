@@ -1,4 +1,4 @@
-//! Tests that topics from random logs are the same after a restore, and go on in the same way.
+//! Tests that topics from random logs are the same after a restore, and then behave in the same way.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ impl Records {
     }
 }
 
-/// Gives each batch to a function.
+/// A test `RestoreIo` that reads from `Records`, and passes each batch to a function instead of sending it.
 pub(super) struct Post<'a, F>(pub &'a Records, pub F);
 
 impl<F: FnMut(Vec<Record>) -> Result<(), String>> RestoreIo for Post<'_, F> {
@@ -118,7 +118,8 @@ fn restore(
     Ok(())
 }
 
-/// A restored topic at once follows the deletions and the ends of `keep_done` that its original would notice later.
+/// Makes the topic `name` catch up at once with its deletions and expired `keep_done` periods. A restored topic does so
+/// immediately, whereas its original would notice them later.
 fn review(state: &mut State, name: &str) {
     state.streams.reviews.insert(name.into(), 0);
     if let Some(number) = state.jobs.number_of(name) {
@@ -216,7 +217,8 @@ fn describe(state: &State, name: &str) -> Vec<String> {
     lines
 }
 
-/// Resumes each group without its rates, and acknowledges all that it delivers. Returns the attempts that each has made.
+/// Resumes each group without its rate limits, and acknowledges all jobs that it delivers. Returns the attempts that
+/// each group has made.
 fn work_off(state: &mut State, name: &str) -> Vec<String> {
     let mut attempts = Vec::new();
     for key in groups(state, name) {
@@ -295,7 +297,7 @@ fn run(seed: u64) -> Result<usize, String> {
         _ => (RandomLog::of_queue(seed), "S"),
     };
     let mut records = Records::default();
-    // Half of the backups may have any log format.
+    // For half of the seeds, stop the log at almost any point, so that the backup may have any log format.
     for index in 0..1_100 - log.below(if seed.is_multiple_of(2) { 250 } else { 1_090 }) {
         let change = log.next_change();
         records.note(index, &change, &log.apply(&change).outcomes);
@@ -320,13 +322,14 @@ fn run(seed: u64) -> Result<usize, String> {
         ["other", "new"].map(declare).into(),
     );
 
-    // Records expire during the first restore, and the second one is left half done.
+    // Restore three times: records expire during the first restore, and the second restore is left half done.
     restore(&export, &records, &mut target.clone(), (1, 150, u64::MAX))?;
     drop(restore(&export, &records, &mut target, (2, 0, log.below(40))));
     restore(&export, &records, &mut target, (3, 0, u64::MAX))?;
     review(&mut source, name);
     let mut ran = Vec::new();
-    // Only NATS consumers keep some done messages of a stream.
+    // Skip the comparison for a stream with NATS consumers and `retention: done`, because some of its done messages are
+    // kept only for those consumers.
     if source.consumers.count_in(name) == 0 || !source.topics.get(name).is_some_and(Topic::deletes_done) {
         compare(&describe(&source, name), &describe(&target, "new"))?;
         if !source.streams.deletes_consumed(name) {
@@ -356,7 +359,7 @@ fn run(seed: u64) -> Result<usize, String> {
     Ok(ran.len())
 }
 
-/// `WIBER_CHECK_SEEDS=10000` searches longer.
+/// Set `WIBER_CHECK_SEEDS=10000` to try more seeds.
 #[test]
 fn a_restored_topic_is_like_its_original_and_runs_the_same_jobs() {
     let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
@@ -369,7 +372,8 @@ fn a_restored_topic_is_like_its_original_and_runs_the_same_jobs() {
     assert!(results.into_iter().flat_map(|(_, ran)| ran).sum::<usize>() > 20);
 }
 
-/// The `keep_done` of a settled dead letter is over, but its deletion waits for the next full second.
+/// With this seed, the `keep_done` of a redriven or dropped dead letter is over, but the letter's deletion waits for
+/// the next full second.
 #[test]
 fn what_comes_back_does_not_depend_on_the_clock_of_the_target() {
     run(42).unwrap();

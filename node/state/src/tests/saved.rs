@@ -1,4 +1,4 @@
-//! Tests that the packed files of an index add up to the state.
+//! Tests that the state can be rebuilt from the packed files of an index.
 
 use super::{random_log::RandomLog, *};
 

@@ -23,7 +23,7 @@ pub(super) fn in_format(number: u32) -> State {
     state
 }
 
-/// Applies the records as the next entry, after a way through their encoding.
+/// Encodes and decodes the records, and then applies them as the next entry.
 fn commit(state: &mut State, records: Vec<Record>) -> Vec<PublishOutcome> {
     let batch = Batch::decode(Batch { clock_ms: 0, records }.encode()).unwrap();
     apply(state, state.next_index(), batch.records)

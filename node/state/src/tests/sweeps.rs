@@ -1,4 +1,4 @@
-//! Tests of deletions that take several log entries. In these tests, an entry has work for eight records.
+//! Tests of deletions that take several log entries. In these tests, an entry's work budget suffices for eight records.
 
 use wiber_protocol::{
     pattern::Pattern,
@@ -121,7 +121,7 @@ proptest! {
                 let rows = |state: &State| state.topics.totals().tracked_records;
                 let before = rows(&state);
                 state = restarted(&state);
-                // A purge spares what is published while it runs.
+                // Publish a record while the purge runs. The purge must not delete it.
                 at(&mut state, 0, [keyed(1)]);
                 kept.push(state.topics.high_watermark("t"));
                 let was_replaced = !state.topics.take_garbage().is_empty();
@@ -162,7 +162,8 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
             }]
         );
     }
-    // Both would be acknowledged, and then deleted with the topic.
+    // A publish and a change of settings must be refused during the deletion. Otherwise both would be acknowledged, and
+    // then deleted with the topic.
     let set = change("t", TopicOp::Set(Vec::new()));
     assert_eq!(at(&mut state, 0, [keyed(1), set]), [PublishOutcome::TopicBusy; 2]);
     while state.swept("t", 5).is_none() {

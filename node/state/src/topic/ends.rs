@@ -41,13 +41,13 @@ pub(crate) struct DeletionCounts {
     /// With `retention: done`, the ranges of ended records, as a map from first to last offset. A range may include
     /// deleted records.
     ended: Paged<u64, u64>,
-    /// The next offset that the cursor visits. The cursor passes over an ended record that another consumer still
-    /// needs. Such a record is deleted when its last consumer is done.
+    /// The next offset at which the topic looks for done records to delete. This cursor skips an ended record that
+    /// another consumer still needs. Such a record is deleted when its last consumer is done.
     cursor: u64,
     /// The earliest time at which the job of the cursor's next record can have ended, by the replicated clock. The record
     /// may be deleted `keep_done_ms` after its job ended.
     next_ms: Option<u64>,
-    /// The records below this offset count as old, even before `keep_done_ms` has passed.
+    /// The ended records below this offset may be deleted even before `keep_done_ms` has passed.
     hurry_below: u64,
 }
 
@@ -242,7 +242,7 @@ impl Topic {
             || (self.stored_ms(offset, lead_ms) + keep_ms <= clock_ms && ended_ms() + keep_ms <= clock_ms)
     }
 
-    /// Returns when the cursor's next record is due for deletion, by the replicated clock.
+    /// Returns when the next done record is due for deletion, by the replicated clock.
     pub(crate) fn done_due_ms(&self) -> Option<u64> {
         let ends = self.ends().filter(|_| self.deletes_done())?;
         let next_ms = ends.next_ms?;
@@ -251,7 +251,7 @@ impl Topic {
         Some(if is_urgent { 0 } else { due_ms })
     }
 
-    /// Moves the cursor back, if necessary, so that it visits the stored record at `offset`.
+    /// Moves the cursor that deletes done records back, if necessary, so that it visits the stored record at `offset`.
     pub(crate) fn revisit(&mut self, offset: u64, lead_ms: u64) {
         let (stored_ms, ends) = (self.stored_ms(offset, lead_ms), self.ends_mut());
         ends.cursor = if ends.next_ms.is_some() {

@@ -1,4 +1,4 @@
-//! Changes topics, and notes which records they have lost.
+//! Changes topics, and records which of their records were deleted.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 

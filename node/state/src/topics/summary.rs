@@ -28,7 +28,7 @@ pub struct Totals {
     pub(crate) encoded_bytes: u64,
 }
 
-/// What the [`Summary`] knows about one topic.
+/// The values under which the [`Summary`] counts and indexes one topic.
 #[derive(Clone, Copy, Default)]
 pub(super) struct SummaryRow {
     totals: Totals,
@@ -64,7 +64,8 @@ pub(super) struct Summary {
 impl SummaryRow {
     pub(super) fn of(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
-        // Notes do not count. Read markers do, because older versions that do not know read markers count their records too.
+        // Leave the hidden topic of job notes out of the record count. Read markers are counted, because older
+        // versions, which do not know read markers, count their records too.
         let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {

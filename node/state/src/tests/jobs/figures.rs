@@ -1,4 +1,4 @@
-//! Tests what the figures by name count, and what else must outlast the cards of jobs.
+//! Tests the statistics for each job name, and the other data that must remain after the cards of jobs are removed.
 
 use wiber_protocol::{
     job::{Bucket, HEADER_JOB_NAME},
@@ -8,7 +8,8 @@ use wiber_protocol::{
 use super::*;
 
 impl Case {
-    /// Returns the done jobs, the failures, and the count and sum of the waiting and of the running times.
+    /// Returns the statistics of the job name `name`: the done jobs, the failures, the count and sum of the waiting
+    /// times, and the count and sum of the running times.
     pub(super) fn figures(&self, name: &str) -> Option<[u64; 6]> {
         let names = self.state.figure_totals("q")?.names;
         let Bucket {

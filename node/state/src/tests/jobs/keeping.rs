@@ -1,4 +1,4 @@
-//! Tests how long ended jobs stay, and that nothing outlives them.
+//! Tests how long ended jobs are kept, and that none of their data remains afterwards.
 
 use super::*;
 

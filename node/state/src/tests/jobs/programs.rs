@@ -1,4 +1,5 @@
-//! Tests what a queue remembers for programs: the settings of their code, and the crashes to report.
+//! Tests two things that a queue stores for worker programs: the settings that their code declares, and the crashes
+//! that they must report.
 
 use wiber_protocol::{job::CRASH_CLAIM_MS, jobs::Declarer, work_op::WorkOutcome};
 

@@ -395,7 +395,7 @@ fn a_join_stays_complete_before_a_later_one_although_the_date_has_gone_back() {
     case.run(REJECT);
     let receipt = case.take();
     assert_eq!(case.join(receipt, "a"), STORED);
-    // The clocks were an hour ahead until now.
+    // Simulate clocks that were an hour ahead until now, by moving the end of the first step an hour into the future.
     let (jobs, slot) = (&mut case.state.jobs, crate::jobs::Slot::Offset(receipt.offset));
     let number = jobs.number_of("q").unwrap();
     jobs.cards

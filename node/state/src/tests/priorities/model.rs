@@ -18,7 +18,7 @@ struct Job {
     priority: i8,
     state: JobState,
     due_ms: u64,
-    /// Whether its key may still be locked, although the order is turned off.
+    /// Whether the job's key may still be locked, although `order: key` is turned off.
     may_be_locked: bool,
 }
 
@@ -95,7 +95,7 @@ impl Model {
     }
 
     fn start(&mut self) -> Result<(), String> {
-        // A pull can use up its steps before it finds a job.
+        // Pull up to 100 times if a job is ready, because one pull can use up its work budget before it finds the job.
         let pulls = if self.ready().next().is_some() { 100 } else { 1 };
         let Some(offset) = (0..pulls).find_map(|_| self.queue.pull(1).pop()) else {
             return self
@@ -107,7 +107,8 @@ impl Model {
         if !job.is_open() || job.state == JobState::Running || job.due_ms > self.queue.clock_ms {
             return Err(format!("offset {offset} starts, but is {job:?}"));
         }
-        // Without lanes and priorities, retries go by their times. So only first attempts must go by age.
+        // Require offset order only for first attempts. Without lanes and priorities, retries are delivered by their
+        // due times instead.
         let is_new = job.state == JobState::Waiting;
         let rank = |offset, job: &Job| {
             (
@@ -170,7 +171,8 @@ impl Model {
         });
     }
 
-    /// Moves the queue behind the cancelled jobs, because it forgets those that it has come to.
+    /// Moves the queue to a random offset after the last cancelled job. The queue forgets the cancelled jobs that it
+    /// has passed, so it must not be moved back before them.
     fn seek(&mut self) {
         let cancelled = self
             .jobs
@@ -266,7 +268,7 @@ fn run(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// `WIBER_CHECK_SEEDS=10000` searches longer.
+/// Set `WIBER_CHECK_SEEDS=10000` to try more seeds.
 #[test]
 fn within_a_lane_no_job_starts_before_a_higher_one_that_may_start() {
     let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());

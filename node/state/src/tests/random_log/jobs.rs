@@ -40,7 +40,8 @@ impl RandomLog {
         record.into_iter().collect()
     }
 
-    /// A log has few keys, or more lanes than a consumer can have.
+    /// Returns a random job key. Depending on `lanes`, a log has either few keys, or more lanes than a consumer can
+    /// have.
     fn job_key(&mut self) -> String {
         format!("s.{}.{}", self.below(self.lanes), self.below(2))
     }

@@ -39,7 +39,7 @@ impl RandomLog {
         }
     }
 
-    /// A search by state follows indexes, and must find the same jobs as a visit of all.
+    /// Checks that a search by state, which uses indexes, finds the same jobs as a scan of all jobs.
     fn check_searches_by_state(&self) {
         let search = |state| {
             let (mut filter, mut next, mut jobs) = (JobFilter::default(), Some([u64::MAX; 3]), Vec::new());

@@ -1,5 +1,5 @@
-//! Tests that unique names and keys stay taken while a handler runs, and never make jobs wait for each other. Log
-//! format 5 shows each fault as it was released.
+//! Tests that unique names and keys stay taken while a handler runs, and never make jobs wait for each other. The same
+//! scenarios in log format 5 must still show the faults of that released format.
 
 use wiber_protocol::{
     job_op::Replaceable,

@@ -1,5 +1,5 @@
-//! Sends random requests about steps, children, unique names and keys. Release a80f61d9 has computed the checksum of log
-//! format 5 from the same requests, so a change of the generator must leave them as they are.
+//! Sends random requests about steps, children, unique names and keys. The expected checksum for log format 5 comes
+//! from running the same requests on release a80f61d9, so a change of the generator must not alter those requests.
 
 use wiber_protocol::{
     job_op::Unique,
@@ -108,7 +108,8 @@ fn checksum(seed: u64, switch_at: Option<u64>) -> u32 {
             _ => vec![knowing(WorkAction::Pull { token, max: 1 })],
         };
         sum = crc32c::crc32c_append(sum, format!("{:?}", case.apply(records)).as_bytes());
-        // Read forwards, the bytes of a snapshot and their own checksum could cancel each other out.
+        // Reverse the snapshot's bytes before adding them to the checksum. A snapshot ends with its own CRC, which
+        // could otherwise cancel out its contents.
         let mut saved = Vec::from(&case.state.snapshot().encode().unwrap()[..]);
         saved.reverse();
         sum = crc32c::crc32c_append(sum, &saved);
@@ -123,7 +124,7 @@ fn format_5_gives_the_released_outcomes_and_states() {
     assert_eq!(sum, 0x2b3b_cc42);
 }
 
-/// `Case` checks the state after each entry.
+/// This test needs no assertion of its own, because `Case` checks the state after each entry.
 #[test]
 fn the_state_stays_consistent_through_a_switch_at_any_moment() {
     for seed in 0..8 {

@@ -142,7 +142,7 @@ fn a_restore_that_is_given_up_after_any_record_leaves_no_join() {
         child.topic = "far".into();
     }
     case.apply(step(parent, "j", piece(0, false), all));
-    // Without its children, the join has a task that wakes the parent.
+    // The children's queue is not restored, so the join gets a task that wakes the parent.
     assert_eq!(case.restored(&case.backup(&["q"], 0)).states("p"), "waiting");
     for queues in [&["q"][..], &["far", "q"]] {
         let (export, mut target, mut records) = (case.backup(queues, 0), Case::new(), Vec::new());

@@ -1,4 +1,5 @@
-//! Tests the results that a parent needs, and what its retry repairs. Log format 5 shows each fault as it was released.
+//! Tests the child results that a parent needs, and what a retry of the parent repairs. The same scenarios in log
+//! format 5 must still show the faults of that released format.
 
 use wiber_protocol::{job_op::HEADER_FAILED_JOIN, jobs::HEADER_RESULT_ERROR};
 
@@ -87,7 +88,8 @@ fn a_retry_renews_only_the_children_without_results_also_from_before_the_switch(
     case.run(Verdict::Ack);
     let child = case.take();
     assert_eq!(case.step(child, "charge", VALUE, ""), Ok(Stepped::Known));
-    // A result that is lost again needs another retry, or the child would run for ever.
+    // Drop the child's result a second time. The child must not be rerun without another retry, or it could run for
+    // ever.
     case.answer_with(child, Verdict::Ack, DROPPED);
     case.run(Verdict::Ack);
     case.run(Verdict::Ack);
