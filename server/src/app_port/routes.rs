@@ -85,8 +85,8 @@ async fn open(
     };
     let answer = sockets.run(upgrade, Waiting::Socket, STRANGER_FRAME_BYTES, serve);
     let answer = answer.inspect_err(|_| port.roster.figures.count(Cause::Connections))?;
-    // Tell the HTTP layer that the upgrade is complete. From here on, only `eviction` limits this unauthenticated
-    // socket, whatever its address.
+    // Lift the HTTP server's limits for connections without a token. From here on, only `eviction` limits this
+    // unauthenticated socket, whatever its address.
     upgraded.0.cancel();
     Ok(answer)
 }

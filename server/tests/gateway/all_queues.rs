@@ -93,7 +93,7 @@ fn a_search_finds_each_job_of_all_queues_once_and_newest_first() {
             json!({"field": "data", "before": "für ", "text": "Order 4711", "after": "!"})
         );
     }
-    // A generated id could contain the number, too.
+    // Give the job an explicit id, because a generated id could also contain the searched number.
     enqueue(&home, "d", &json!({"id": "last", "text": "at 908150, order 815"}));
     assert_eq!(
         all("find=815")["jobs"][0]["matched"]["before"],

@@ -1,4 +1,4 @@
-//! Tests that sockets share their subscriptions at the nodes, and that none of them can tell.
+//! Tests that sockets share their subscriptions at the nodes, and that the sharing is invisible to each socket.
 
 use std::{
     io::{Read as _, Write as _},
@@ -102,7 +102,7 @@ fn late_and_stalled_readers_join_again_without_a_gap_or_a_double() {
     expect(&mut of_pattern, 5..=6);
     await_subscriptions(&home, 3);
     drop(of_pattern);
-    // In three feeds, these are more than the gateway keeps.
+    // Publish more data than the gateway keeps in memory for its three feeds.
     for offset in 7..=24 {
         publish(&home, offset..=offset, 1_000_000);
         expect(&mut quick, [offset]);
@@ -158,7 +158,7 @@ fn the_copies_of_a_large_record_for_stalled_readers_stay_within_the_budget() {
 fn a_node_that_is_cut_off_does_not_say_where_a_topic_ends() {
     let mut home = Home::without_gateway(3);
     home.start_real_nodes(&["--allow-faults"]);
-    // A table is read at the node that the gateway asks first.
+    // Find out which node the gateway asks first: a table subscription connects to that node.
     let first = Socket::open(home.port, "/live/records/t?table=true")
         .json_where(|frame| frame["event"] == "connected")["node"]
         .take();

@@ -64,8 +64,8 @@ fn the_documented_examples_are_correct() {
         if let Some(command) = line.strip_prefix("$ ") {
             let expected = lines.next().unwrap();
             if command.contains("timeout_ms") {
-                // On a busy machine, a node may not store the request within the example's short timeout. Another cluster keeps the
-                // attempts out of the later examples.
+                // Retry, because on a busy machine a node may not store the request within the example's short timeout.
+                // Use a separate cluster, so that the retries do not affect the later examples.
                 let other = real_node("");
                 wait_for(expected, TIMEOUT, || {
                     fits(expected, &run(&other, command)).then_some(())

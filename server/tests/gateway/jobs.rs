@@ -284,7 +284,7 @@ fn neither_a_later_command_nor_the_close_overtakes_a_command_of_a_socket() {
         socket.send(&json!({"nack": job["offset"]}).to_string());
         socket.send(&json!({"ack": job["receipt"]}).to_string());
     }
-    // Each job has its `nacked`, the refusal of its receipt, and its second delivery.
+    // Each job causes three frames: `nacked`, the refusal of its receipt, and its second delivery.
     for _ in 0..3 * JOBS {
         let frame = socket.json();
         assert_ne!(frame["event"], "acked", "{frame}");

@@ -65,9 +65,9 @@ fn schemathesis(home: &Home, selection: &str) {
 #[test]
 fn schemathesis_finds_no_server_error_and_no_breach() {
     if tools::is_installed("schemathesis") {
-        // A single node cannot lose an election on a busy machine.
+        // Use a single node, so that a busy machine cannot cause a change of leader.
         schemathesis(&used_cluster(1), "--exclude-operation-id-regex");
-        // A real node waits 15 seconds for each unknown new member.
+        // Use a fake node, because a real node waits 15 seconds for each unknown new member.
         let home = Home::new(1);
         home.post("/cluster/start", "");
         schemathesis(&home, "--include-operation-id-regex");

@@ -455,7 +455,8 @@ fn a_lane_and_each_counted_kind_of_error_select_their_jobs_newest_first() {
             assert_eq!(of[state], ids.as_array().unwrap().len(), "{state} {of}");
         }
     }
-    // Gateway and nodes of different builds must agree on this name of "timeout for order #".
+    // This is the hash of the error kind "timeout for order #". Gateways and nodes of different builds must compute the
+    // same value.
     let timeouts = json!({"kind": "30365104dce43899", "find": "order 2"});
     assert_eq!(post(&home, "/cancel", &timeouts, 200)["count"], 1, "{errors}");
     assert_eq!(post(&home, "/cancel", &json!({"lane": "a"}), 200)["count"], 2);

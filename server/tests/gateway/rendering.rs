@@ -4,7 +4,8 @@ use std::thread;
 
 use crate::home::Home;
 
-/// A title that was read late used the signals of another request. It was wrong, or the request ended without an answer.
+/// Regression test: a title that was read late used the reactive signals of another request. The title was then wrong,
+/// or the request ended without an answer.
 #[test]
 fn concurrent_pages_each_get_their_own_title() {
     let home = &Home::new(1);

@@ -1,4 +1,4 @@
-//! Tests that each socket and stream can tell another cluster, deleted records and a dead link.
+//! Tests that a client of each socket and stream can detect a replaced cluster, deleted records and a dead connection.
 
 use std::fs;
 

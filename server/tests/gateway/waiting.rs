@@ -131,7 +131,7 @@ fn clients_on_a_shared_connection_outlive_their_node_and_a_gone_pull_costs_no_at
             1
         );
     }
-    // A pull ends with 503 if no majority runs for five seconds.
+    // Pull again after a 503, which a pull gets if there is no majority for five seconds.
     let mut answer = read_answer(&mut pull, "a pull");
     if answer.status == 503 {
         answer = home.post("/api/groups/jobs/g/pull", r#"{"wait_ms":20000}"#);

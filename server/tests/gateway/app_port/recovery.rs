@@ -1,4 +1,4 @@
-//! A client that comes back gets all that it has missed, or is told that it has not.
+//! Tests that a reconnecting client either gets all records that it has missed, or is told that some are lost.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Keys, expiry and refreshes, and what the port shows to strangers.
+//! Tests signing keys, token expiry and refreshes, and what the app port reveals to unauthenticated clients.
 
 use std::{fs, io::Write as _, process::Command};
 
@@ -91,7 +91,7 @@ fn a_claim_that_cannot_be_honoured_makes_the_token_invalid() {
 #[test]
 fn a_socket_ends_at_exp_unless_a_refresh_replaces_its_time_and_rights() {
     let rig = Rig::new(&[]);
-    // On a slow machine, the tokens can expire before they are used.
+    // Retry, because on a slow machine the tokens can expire before they are used.
     let (exp, mut idle, mut ada) = wait_for("sockets with short tokens", TIMEOUT, || {
         let (exp, mut more, mut idle, mut ada) = (
             now_s() + 3,

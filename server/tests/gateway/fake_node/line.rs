@@ -13,7 +13,7 @@ impl Node {
     pub(super) async fn line(self, stream: TcpStream) -> std::io::Result<()> {
         let (mut stream, mut line) = (BufReader::new(stream), String::new());
         while stream.read_line(&mut line).await? > 0 {
-            // Like a node of an earlier release.
+            // Refuse `CHANNELS`, like a node of an earlier release.
             if line == "CHANNELS\n" {
                 return stream.write_all(b"ERR unknown\n").await;
             }
@@ -48,7 +48,7 @@ impl Node {
                 return std::fs::read(self.folder.join("subscribed")).unwrap();
             }
             Command::Ping => Reply::Pong,
-            // Like a node of the first release.
+            // Refuse the command, like a node of the first release.
             Command::Nodes => Reply::Refused { text: "unknown" },
             Command::Pub { .. } | Command::Publish(_) if self.has("unheard") => Reply::TimeoutWaitingCommit,
             Command::Pub { .. } | Command::Publish(_) => Reply::NotLeader,

@@ -40,7 +40,8 @@ fn every_request_for_operators_and_every_deletion_leaves_one_line() {
     };
     let mut requests = table();
     requests.retain(|(method, ..)| !matches!(*method, "GET" | "WS"));
-    // The refusals of one client are limited.
+    // Use a new gateway for every 20 requests, because the audit log limits the refusals that it records for one
+    // client.
     for part in requests.chunks(20) {
         let (home, mut expected) = (start("json"), Vec::new());
         let look = bearer(&home, "look");

@@ -165,7 +165,7 @@ fn plant_job(home: &Home) {
 /// Sends a request with the arguments that lead to each of the [`TOPICS`]. A function refuses some of them.
 fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
     let mut requests = BTreeSet::new();
-    // A gateway's user can list only the jobs of a topic that it may read.
+    // Also use the topic `open`, because a gateway's user can list only the jobs of a topic that it may read.
     for topic in TOPICS.into_iter().chain(["open"]) {
         let path = path
             .replace("/topics/topic", &format!("/topics/{topic}"))
@@ -292,7 +292,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     let hidden_child = json!({"name": "all", "children": [{"queue": "parts", "name": MARKER}]});
     Run::pull(&home, "open").send("join", hidden_child, 200);
     let receipt = plant(&home);
-    // The gateway tries only the five newest traced messages.
+    // Publish again until the message is found, because the gateway tries only the five newest traced messages.
     wait_for("a readable message is traced", TIMEOUT, || {
         call(&home, "POST open/records", "hello", 200);
         (home.get("/api/trace/message").json()["message"]["excerpt"] == "hello").then_some(())

@@ -102,7 +102,7 @@ fn https_has_a_secure_cookie_and_readable_refusals() {
             .contains("https://")
     );
 
-    // An idle connection would give way.
+    // Keep the connections busy with uploads, because the gateway would close an idle connection to admit a new one.
     let mut busy = Vec::new();
     wait_for("503", TIMEOUT, || {
         busy.extend((0..20).flat_map(|_| begin_upload(home.port, renewed.cert.der())));

@@ -132,7 +132,7 @@ fn a_session_outlives_a_restart_and_ends_alone() {
             .to_owned()
     };
     let first = session(home.get(&format!("/?token={}", token(&home, "look"))));
-    // An earlier version has stored the token itself.
+    // Earlier versions stored the token itself in the cookie.
     let old = format!("wiber-80={}", token(&home, "look"));
     let second = session(ask(
         home.port,

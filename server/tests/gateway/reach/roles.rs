@@ -49,7 +49,7 @@ fn filled(path: &str) -> String {
 fn status_of(home: &Home, method: &str, path: &str, lines: &[(&str, &str)]) -> u16 {
     match method {
         "WS" => upgrade(home.port, path, lines).0,
-        // A stream of events has no end.
+        // Use HEAD, because the body of an event stream never ends.
         "GET" if path.starts_with("/api/events/") => ask(home.port, "HEAD", path, lines, "").status,
         "POST" => ask(home.port, method, path, lines, ARGUMENTS).status,
         _ => ask(home.port, method, path, lines, "").status,
