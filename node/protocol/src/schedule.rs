@@ -1,7 +1,8 @@
-//! Schedules, which publish a message at regular times (`docs/schedules.md`): their documents, and their records in the log.
+//! Schedules, which publish a message at regular times (`docs/schedules.md`): their documents, and their records in the
+//! log.
 //!
-//! Applying the log knows no calendar and no time zone. The node that writes a record computes the next time, and puts it
-//! into the record. All times are cluster times, in milliseconds since the Unix epoch.
+//! The state machine uses no calendar and no time zone. The node that writes a record computes the next time, and puts
+//! it into the record. All times are cluster times, in milliseconds since the Unix epoch.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -28,7 +29,7 @@ pub const MAX_TEXT_BYTES: usize = 64 << 10;
 pub const KEPT_RUNS: usize = 10;
 /// The shortest and the longest interval.
 pub const EVERY_MS: RangeInclusive<u64> = 100..=366 * 86_400_000;
-/// The zone of a cron expression that names none.
+/// The time zone of a cron expression that specifies no zone.
 pub const UTC: &str = "UTC";
 
 /// What a schedule publishes, and when.
@@ -53,7 +54,7 @@ pub enum Times {
     EveryMs(u64),
 }
 
-/// What happens to a run while a group has not ended the previous one.
+/// What happens to a run that is due while a consumer group has not finished the previous run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -63,7 +64,7 @@ pub enum Overlap {
     Skip,
 }
 
-/// What has become of a run.
+/// The outcome of a schedule's run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -100,22 +101,24 @@ pub struct ScheduleDetails {
     pub last_offset: Option<u64>,
     /// The number of runs that were stored.
     pub stored: u64,
-    /// The number of runs that were left out, because a group had not ended the previous one.
+    /// The number of runs that were skipped, because a consumer group had not finished the previous run.
     pub skipped: u64,
     /// The number of runs that the topic did not take.
     pub refused: u64,
-    /// Present if `cron` does something that its author cannot have intended. It says what the expression does, and how to
-    /// write it instead.
+    /// Present if the expression `cron` does something that its author cannot have intended. The text says what the
+    /// expression does, and how to write it instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// The name of the jobs. It is hidden like `text`.
+    /// The name of the jobs that the schedule enqueues. Like `text`, it is hidden from a user who may not read the
+    /// topic.
     pub job_name: Option<String>,
     #[serde(default)]
     pub paused: bool,
     /// Whether the last declaration came from a worker.
     #[serde(default)]
     pub declared: bool,
-    /// Whether a worker has declared the schedule, and no connected worker declares it any more. It still runs.
+    /// Whether a worker has declared the schedule, but no connected worker declares it any more. An abandoned schedule
+    /// still runs.
     #[serde(default)]
     pub abandoned: bool,
     /// The last ten runs since the switch to log format 5, newest first.
@@ -133,9 +136,9 @@ pub struct ScheduleRun {
     pub outcome: RunOutcome,
     /// The id of a stored run.
     pub job_id: Option<String>,
-    /// Tells the job from others with the same id.
+    /// The number that distinguishes the run's job from others with the same id.
     pub serial: Option<u64>,
-    /// The state of the job, also after its record has gone. `null` if the topic is no queue.
+    /// The state of the run's job, even after the job's record is deleted. `null` if the topic is not a queue.
     pub state: Option<JobStatus>,
     /// Why the run was refused.
     pub error: Option<String>,
@@ -228,7 +231,7 @@ impl Schedule {
         self.header(HEADER_JOB_NAME, name)
     }
 
-    /// Sets what happens to a run while a group has not ended the previous one.
+    /// Sets what happens to a run that is due while a consumer group has not finished the previous run.
     pub fn overlap(mut self, overlap: Overlap) -> Self {
         self.overlap = overlap;
         self
@@ -239,7 +242,7 @@ impl Schedule {
         self.headers.clone().into_iter().collect()
     }
 
-    /// Returns the headers of a run that asks for its result.
+    /// Returns the headers for a run that is a job: the schedule's headers, with a request to keep the job's result.
     pub fn job_headers(&self) -> Vec<(String, String)> {
         let mut headers = self.header_list();
         if !self.headers.contains_key(HEADER_RESULT_TTL) {
@@ -248,7 +251,8 @@ impl Schedule {
         headers
     }
 
-    /// Returns the size that counts for [`MAX_SCHEDULES_BYTES`]. It is at least the encoded size with a name and counters.
+    /// Returns the size that counts towards [`MAX_SCHEDULES_BYTES`]. It is at least the encoded size of the schedule,
+    /// including its name and counters.
     pub fn size_bytes(&self) -> usize {
         const FIXED_BYTES: usize = 256;
         let of_times = match &self.times {
@@ -283,7 +287,8 @@ pub enum ScheduleAction {
     Set {
         schedule: Arc<Schedule>,
         plan: Plan,
-        /// The topic that an existing schedule may have instead of the record's. The user has the rights for both.
+        /// If the schedule exists, it may currently have this topic instead of the record's topic. The user has the
+        /// rights for both topics.
         old_topic: Option<String>,
     },
     Delete,
@@ -292,7 +297,7 @@ pub enum ScheduleAction {
         revision: u64,
         plan: Plan,
     },
-    /// Like `Run`, but only replaces the plan.
+    /// Like `Run`, but publishes no message and only replaces the [`Plan`], the time of the next run.
     Move {
         revision: u64,
         plan: Plan,
@@ -309,7 +314,7 @@ pub enum ScheduleAction {
         revision: u64,
         plan: Plan,
     },
-    /// The record is the message of an extra run. The plan stays.
+    /// The record is the message of an extra run. The time of the next regular run does not change.
     RunNow {
         token: u64,
     },
@@ -327,7 +332,7 @@ pub struct Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScheduleOutcome {
     Changed,
-    /// The run was left out, because a group has not ended the previous one.
+    /// The run was skipped, because a consumer group has not finished the previous run.
     Skipped,
     /// The schedule has changed since the record was made. Nothing was done.
     Outdated,

@@ -60,11 +60,12 @@ pub struct Field {
     pub kind: Kind,
     /// The help of the command's option.
     pub help: &'static str,
-    /// The refusal of a value that does not fit `kind`. If it is empty, a general text is used.
+    /// The error text for a value that does not fit `kind`. If this is empty, a general text is used.
     pub error: &'static str,
     /// Whether a group's setting needs the right `manage`. Every change of a topic needs it.
     pub needs_manage: bool,
-    /// The name on the page, and the text in the form's empty field. If `label` is empty, the page shows `option`.
+    /// The setting's label in the dashboard. The next field is the placeholder text of its empty input. If `label` is
+    /// empty, the dashboard shows `option`.
     pub label: &'static str,
     pub placeholder: &'static str,
 }

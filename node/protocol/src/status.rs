@@ -191,10 +191,11 @@ pub struct NodeStatus {
     pub record_count: u64,
     pub clock: ClockStatus,
     pub storage: StorageStatus,
-    /// Missing unless the node runs with `--allow-faults`.
+    /// The injected faults. Missing unless the node runs with `--allow-faults`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults: Option<FaultStatus>,
-    /// This field and `audit` are absent for nodes of older versions and in the gateway's answers.
+    /// Counters of the node's work. This field and `audit` are absent for nodes of older versions and in the gateway's
+    /// answers.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity: Option<Activity>,
@@ -204,7 +205,7 @@ pub struct NodeStatus {
     /// The format of the log, from 1. Like the next two fields, it is `null` until the node has opened its log, and for
     /// nodes of older versions.
     pub log_format: Option<u32>,
-    /// On a leader, a newer log format that every member reads.
+    /// On a leader, a newer log format to which the cluster could switch, because every member can read it.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_log_format: Option<u32>,
@@ -220,19 +221,21 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_jobs: Option<LimitUse>,
-    /// Absent until the node has opened its log, and for nodes of older versions.
+    /// The settings in force, and the differences between the members' files. Absent until the node has opened its log,
+    /// and for nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<ConfigurationStatus>,
-    /// Absent unless `wiber backup` has reported a backup to the node.
+    /// The ages of the newest backups. Absent unless `wiber backup` has reported a backup to the node.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupAges>,
-    /// On the node that a restored or forced cluster began with: the configured nodes that have not joined it yet.
+    /// The configured nodes that have not joined yet. Set only on the node from which a cluster was restored or
+    /// forcibly formed.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<String>,
-    /// Absent until the node has opened its log, and for nodes of older versions.
+    /// The node's time zone database. Absent until the node has opened its log, and for nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone_rules: Option<ZoneRules>,
@@ -384,8 +387,9 @@ pub struct StorageStatus {
     /// The bytes that the scrubber has checked since the process started.
     #[serde(default)]
     pub scrubbed_bytes: u64,
-    /// Set while the node may have lost acknowledged entries at the end of its log. Until the other members have settled
-    /// this, the node helps to elect only leaders that have these entries. The text says whom it waits for.
+    /// Set while the node may have lost acknowledged entries at the end of its log. Until a comparison with the other
+    /// members has resolved this, the node helps to elect only leaders that have these entries. The text says which
+    /// members the node waits for.
     #[serde(default)]
     pub lost_tail: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -402,6 +406,7 @@ pub struct StorageStatus {
 pub struct DiskStatus {
     pub size_bytes: u64,
     pub free_bytes: u64,
-    /// The time until the node refuses messages, if the room for them has been shrinking.
+    /// The estimated time in seconds until the node refuses messages, if the free space for messages has been
+    /// shrinking.
     pub full_in_s: Option<u64>,
 }

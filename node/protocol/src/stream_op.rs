@@ -74,7 +74,8 @@ pub enum AckPolicy {
 /// The definition of a group or a NATS consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerDefinition {
-    /// What groups and NATS consumers have in common. In a NATS consumer, `max_deliveries` is 0 for no limit.
+    /// The settings that groups and NATS consumers have in common. In a NATS consumer, `max_deliveries` is 0 for no
+    /// limit.
     pub settings: GroupPolicy,
     /// The subjects to deliver, or the parsed `keys` of a group. An empty list stands for all subjects.
     pub filters: Vec<Pattern>,
@@ -131,7 +132,7 @@ pub enum Ack {
 pub struct DeliveryRequest {
     /// The request has no effect unless the consumer has this revision.
     pub revision: u64,
-    /// The node has found no undelivered message for the consumer below this offset.
+    /// The consumer can skip to this offset, because the node has found no undelivered message for it below.
     pub skip_to: u64,
     pub count: u64,
     /// Identifies the task that waits for the messages.
@@ -171,8 +172,8 @@ pub enum StreamOp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ConsumerOp {
-    /// Creates or updates the consumer. For an update in log format 3, `start` is the offset below which the old
-    /// filters have found no new message.
+    /// Creates or updates the consumer. For an update in log format 3, `start` is the offset below which no undelivered
+    /// message matches the old filters.
     Define {
         definition: ConsumerDefinition,
         start: ConsumerStart,
@@ -207,14 +208,14 @@ pub enum Rollup {
 /// The fields of a record that a NATS client has published.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamMessage {
-    /// The block of headers as it arrived. `None` if the record's headers give the same bytes.
+    /// The NATS header block as it arrived. `None` if the same bytes can be rebuilt from the record's headers.
     pub header_block: Option<Bytes>,
     /// The message is stored only if the stream's newest message has this id.
     pub expect_id: Option<String>,
     /// The message is stored only if the newest message of these subjects has this offset. 0 stands for no message.
     pub expect_subject: Option<(Pattern, u64)>,
     pub rollup: Option<Rollup>,
-    /// A message with this field set needs log format 3.
+    /// The message's expiry and schedule fields. A message with this field set needs log format 3.
     pub timing: Option<Box<Timing>>,
     /// Set if the record is a copy from another server. It then has that server's time.
     pub imported: Option<Imported>,

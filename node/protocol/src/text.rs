@@ -1,5 +1,5 @@
-//! Text from outside: converts the Unicode encodings of editors to UTF-8, knows the characters that must not reach a
-//! terminal, and hides secrets.
+//! Handles text from outside: converts the Unicode encodings of editors to UTF-8, detects the characters that must not
+//! reach a terminal, and hides secrets.
 
 /// A byte that never occurs in UTF-8.
 const INVALID: u8 = 0xff;
@@ -10,7 +10,7 @@ pub fn controls_terminal(c: char) -> bool {
     c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Stands for a text that its reader may not see.
+/// The placeholder for a text that the reader is not allowed to see.
 pub const HIDDEN: &str = "…";
 
 /// Replaces each text by [`HIDDEN`].
@@ -54,7 +54,7 @@ pub struct Decoder {
 impl Decoder {
     /// Chooses the encoding by the first bytes of a text. The caller must also pass these bytes to [`Self::decode`].
     pub fn detect(start: &[u8]) -> Self {
-        // Without a byte order mark, UTF-16 shows by the zero bytes in its line ends or in all of its characters.
+        // Without a byte order mark, recognise UTF-16 by the zero bytes in its line ends or in all of its characters.
         let is_utf16 = |high: usize| {
             let (units, _) = start.as_chunks::<2>();
             let mut narrow = units.iter().filter(|unit| unit[high] == 0 && unit[1 - high] != 0);
@@ -81,7 +81,7 @@ impl Decoder {
     /// `xargs -0` takes them.
     pub fn is_in_doubt(start: &[u8]) -> bool {
         let guess = Self::detect(start);
-        // The last character may be incomplete.
+        // Accept UTF-8 that ends in an incomplete character, because `start` may be cut off there.
         let may_be_items = str::from_utf8(start)
             .err()
             .is_none_or(|error| error.error_len().is_none())

@@ -78,8 +78,8 @@ pub struct ClusterLimits {
     pub delayed_records: u64,
 }
 
-/// The cluster's `retention` and `limits.max_message`. Applying an entry does not depend on them. They are in the log, so
-/// that they hold while the nodes' files cannot be compared, and after a restore.
+/// The cluster's `retention` and `limits.max_message`. Applying an entry does not depend on these settings. They are
+/// stored in the log so that they stay in force while the nodes' files cannot be compared, and after a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Here and in the next field, `None` means no limit.
@@ -99,7 +99,8 @@ pub enum Upkeep {
     Policy(Policy),
     /// Sets `limits.max_ended_jobs`. Needs format 5.
     MaxEndedJobs(u64),
-    /// Shortens times to live and delays by these milliseconds. A restore appends it to the log of its backup. Needs format 5.
+    /// Shortens times to live and delays by this many milliseconds. A restore appends this entry to the log from its
+    /// backup. Needs format 5.
     Gap(u64),
     /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
     /// an index segment.
@@ -107,11 +108,13 @@ pub enum Upkeep {
         last_index: u64,
     },
     Chunk(Chunk),
-    /// Ends an index segment and begins a file of the log. Cleaning then deletes the log up to here at any cost. Needs format 3.
+    /// Ends an index segment and begins a new file of the log. Log cleaning then deletes the log up to here, however
+    /// much it has to copy. Needs format 3.
     Erase,
     /// Ends the cleaning that an [`Self::Erase`] has asked for. Needs format 4.
     CancelErase,
-    /// Ends an index segment and a file of the log, so that a cut can free everything up to here. Needs format 4.
+    /// Ends an index segment and a file of the log, so that a later [`Self::Cut`] can free everything up to here. Needs
+    /// format 4.
     Seal,
     /// Deletes the done jobs that topics keep for `keep_done_ms`, because a disk is nearly full. Needs format 4.
     FreeDone,
@@ -314,7 +317,7 @@ impl CopyPlace {
     }
 }
 
-/// Also returns the first and the last log index of the chunk.
+/// Reads the places of a chunk's records. Also returns the first and the last log index of the chunk.
 fn read_places(reader: &mut Reader) -> Result<(u64, u64, Vec<CopyPlace>), DecodeError> {
     let first_index = reader.varint("chunk start")?;
     let last_index = reader.varint("chunk end")?;

@@ -11,8 +11,8 @@ pub use crate::settings::{
 
 /// A worker's error is cut to this many of its last bytes.
 pub const MAX_ERROR_BYTES: usize = 1_024;
-/// The delays after the first and further failures that Wiber's worker loops use in a group without a backoff. The last one
-/// repeats.
+/// The default retry delays of Wiber's worker loops, for a group without a backoff: the first applies after the first
+/// failure, and so on. The last delay repeats.
 pub const DEFAULT_BACKOFF_MS: [u64; 7] = [1_000, 5_000, 30_000, 120_000, 600_000, 1_800_000, 3_600_000];
 /// Maximum number of records of one pull.
 pub const MAX_PULL_RECORDS: u64 = 1_024;
@@ -70,7 +70,7 @@ pub enum LastAnswer {
     Deferred,
 }
 
-/// A message that waits for its time.
+/// A delayed message that is not due yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]

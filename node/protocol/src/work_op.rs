@@ -1,6 +1,7 @@
 //! Changes to consumer groups from log format 3 on. Each is a record in the group's topic.
 //!
-//! A *holder* has records of a group: it is a member, or one pull. Its node names it by a random *token*.
+//! A *holder* is a group member, or one pull, to which records are delivered. The holder's node identifies it by a
+//! random *token*.
 
 mod form;
 
@@ -25,9 +26,9 @@ pub enum WorkAction {
         start: Option<u64>,
         changes: GroupChanges,
     },
-    /// Adds a member on the node that has stamped the record.
+    /// Adds a member. The member is connected to the node that created this record.
     Join(Joiner),
-    /// Gives up to `max` records to a new holder.
+    /// Delivers up to `max` records to a pull, which becomes a new holder.
     Pull {
         token: u64,
         max: u64,
@@ -40,16 +41,17 @@ pub enum WorkAction {
         token: u64,
         parting: Parting,
     },
-    /// If the record begins an atomic batch, it is a *finish*: the acknowledgement and the messages take effect together.
+    /// A worker's answer to a delivery. If the record begins an atomic batch, it is a *finish*: the acknowledgement and
+    /// the messages take effect together.
     Answer {
         receipt: Receipt,
         verdict: Verdict,
     },
-    /// Gives up an exhausted record that was deleted before its dead letter was written.
+    /// Gives up a record that has used up its attempts, and was deleted before its dead letter was written.
     Abandon {
         offset: u64,
     },
-    /// Marks dead letters, and with `redrives` delivers their records again.
+    /// Marks dead letters as handled. With `redrives`, also delivers their records again.
     Settle {
         redrives: bool,
         /// The log entry at which the offsets of the dead-letter topic began.
@@ -63,7 +65,7 @@ pub enum WorkAction {
     /// Lets a worker claim the queue's next job that died without a worker's answer. The outcome has the offset of the job's
     /// dead letter, or 0.
     ClaimCrash,
-    /// Notes that a worker has reported a crashed job to its application. The dead letter identifies the job.
+    /// Records that a worker has reported a crashed job to its application. The dead letter identifies the job.
     CrashReported {
         letter: u64,
     },
@@ -72,7 +74,7 @@ pub enum WorkAction {
         offsets: Vec<u64>,
         resumes: bool,
     },
-    /// Ends jobs for this group.
+    /// Cancels jobs for this group.
     Cancel {
         offsets: Vec<u64>,
     },
@@ -100,20 +102,21 @@ pub struct Joiner {
     pub address: Option<String>,
 }
 
-/// Why a holder leaves.
+/// Why a holder (a group member or a pull) leaves its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parting {
     /// The client has left. Its node has sent the deliveries up to the number `sent`.
     Left { sent: u64 },
     /// Like `Left`, but the node has ended the membership or has failed, so the departure is not blamed on any job.
     Dismissed { sent: u64 },
-    /// The connection ends, but the worker runs on. It keeps the deliveries up to the number `sent`, like a pull.
+    /// The connection ends, but the worker keeps running. Like a pull, it keeps the deliveries up to the number `sent`.
     Detached { sent: u64 },
-    /// A full disk keeps the worker from answering. Its records get their attempts back, and its receipts stay current.
+    /// A full disk keeps the worker from answering. The attempts of its records do not count, and its receipts stay
+    /// valid.
     Excused,
 }
 
-/// Names one delivery.
+/// Identifies one delivery of a record to a consumer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
     /// The id of the group. For a NATS consumer, the id's remainder by [`NATS_ID_MODULUS`].
@@ -127,11 +130,11 @@ pub struct Receipt {
 /// nanoseconds stay below this number, clients that round the timestamp as a float still get the right microsecond.
 pub const NATS_ID_MODULUS: u64 = 251;
 
-/// What a worker says about a delivery.
+/// A worker's answer to a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Ack,
-    /// Without a delay, the group's backoff applies.
+    /// Asks for another attempt. Without a delay, the group's backoff applies.
     Nack {
         delay_ms: Option<u64>,
         error: Option<String>,
@@ -182,7 +185,7 @@ pub enum WorkOutcome {
     /// An earlier finish with this receipt has stored the same messages.
     Repeated,
     Expired(Expiry),
-    /// The group would park keys without keeping their order.
+    /// The settings are refused, because `on_exhausted: hold` needs `order: key`.
     HoldNeedsOrder,
     TooManyMembers,
     /// The marks of the dead letters would take too much memory.
@@ -197,13 +200,13 @@ pub enum WorkOutcome {
     NoLane,
     /// More than [`crate::lanes::MAX_SPECIAL_LANES`] lanes would have settings of their own.
     TooManyLanes,
-    /// The queue cannot get the order by key, because parents may still wait for children that have keys.
+    /// The queue cannot switch to `order: key`, because parents may still wait for children that have keys.
     KeyedChildren,
-    /// The queue cannot be moved, because workers have jobs with unique names.
+    /// The queue's position cannot be moved, because jobs with unique names are running.
     UniqueJobsRun,
 }
 
-/// Why a receipt is not current.
+/// Why a receipt is no longer valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Expiry {
     #[error("the record is done or is a dead letter, or its group was moved")]

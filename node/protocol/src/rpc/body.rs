@@ -75,7 +75,7 @@ pub struct AppendRequest {
 pub enum AppendReply {
     /// The entries up to this position are on the follower's disk.
     Stored(Option<LogId>),
-    /// The follower does not have the entry `prev` of the request. The value is `prev`.
+    /// The follower does not have the entry `prev` of the request. The value is that entry's log id.
     Conflict(LogId),
     HigherVote(Vote),
 }
@@ -169,8 +169,8 @@ pub enum PublishOutcome {
     TopicChanged {
         removed: u64,
     },
-    /// Like [`Self::TopicChanged`], but the deletion that began in the entry `log_index` goes on in later entries. Occurs
-    /// only in log format 3.
+    /// Like [`Self::TopicChanged`], but the deletion is large: it began in the entry `log_index` and continues in later
+    /// entries. Occurs only in log format 3.
     Sweeping {
         removed: u64,
         log_index: u64,
@@ -189,7 +189,7 @@ pub enum PublishOutcome {
     KeyMismatch {
         offset: u64,
     },
-    /// The cluster already has the maximum number of tracked records. Nothing was stored.
+    /// The cluster already has the maximum number of records with a key or a time to live. Nothing was stored.
     TooManyTracked,
     /// The cluster already has the maximum number of delayed records. Nothing was stored.
     TooManyDelayed,
@@ -249,9 +249,10 @@ pub enum ReadIndexReply {
 /// add fields at the end, so a reader ignores bytes that it does not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The newest form of frames that the sender reads, see [`super::FRAMES`].
+    /// The newest frame version that the sender can read, see [`super::FRAMES`].
     pub frames: u32,
-    /// A random number of the sender's process. Two processes with the same Raft id use copies of one data folder.
+    /// A random number that identifies the sender's process. If two processes have the same Raft id, they use copies of
+    /// one data folder.
     pub run: u64,
     pub raft_id: RaftId,
     /// The sender's cluster, or `None` if it does not belong to one yet.
@@ -267,7 +268,7 @@ pub struct Hello {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MaxFormat {
     pub format: u32,
-    /// Whether [`crate::upkeep::PIN_VARIABLE`] is the reason, and not the node's version.
+    /// Whether this maximum comes from [`crate::upkeep::PIN_VARIABLE`], and not from the node's version.
     pub is_pinned: bool,
 }
 
@@ -281,7 +282,8 @@ impl MaxFormat {
         }
     }
 
-    /// Returns the format of a version that says only which frames it reads.
+    /// Returns the newest log format of an older node, derived from its frame version, which is all that such a node
+    /// reports.
     pub fn of_frames(frames: u32) -> Self {
         let format = match frames {
             super::FORMAT_3_FRAMES.. => 3,
@@ -308,8 +310,8 @@ impl MaxFormat {
 /// A request for marks of the receiver's log, see [`LogMark`]. The sender compares them with its own log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryRequest {
-    /// The log indexes of the marks. There are at most [`MAX_LOG_MARKS`]. An index after the receiver's last committed
-    /// entry stands for that entry.
+    /// The log indexes of the marks. There are at most [`MAX_LOG_MARKS`]. For an index after the receiver's last
+    /// committed entry, the receiver returns the mark of that last committed entry.
     pub at: Vec<u64>,
 }
 
@@ -346,7 +348,7 @@ pub struct EntriesReply {
     pub leads: bool,
     /// The last entry of the answering node. `None` if its log is empty or not open.
     pub last: Option<LogId>,
-    /// The first of the requested entries, encoded. Empty if the log does not have the first one.
+    /// The requested entries, encoded, or a prefix of them. Empty if the log does not have the first one.
     pub entries: Vec<Bytes>,
 }
 
@@ -366,18 +368,20 @@ pub enum Request {
     Snapshot(SnapshotChunk),
     Forward(ForwardRequest),
     ReadIndex,
-    /// Like `ReadIndex`, from a follower whose newest vote had this term after the read arrived.
+    /// Like `ReadIndex`, sent by a follower. `term` is the term of the follower's newest vote, taken after the read
+    /// arrived.
     FollowersRead {
         term: u64,
     },
-    /// A node that cannot apply its request for the messages of a NATS consumer asks for the result.
+    /// Asks which messages a NATS consumer has granted to the sender's delivery request. A node sends this if it cannot
+    /// apply that request itself.
     Grants {
         receiver: u64,
     },
     /// A request for the messages of a NATS consumer. The leader appends the request together with the consumer's next
     /// message.
     Advance(ForwardRequest),
-    /// Takes an `Advance` back.
+    /// Withdraws an earlier `Advance` request.
     Withdraw {
         receiver: u64,
     },
@@ -391,7 +395,8 @@ pub enum Request {
     Configuration {
         known: Option<u32>,
     },
-    /// Like `DiskSpace`, with a longer answer. The leader says whether a full follower shall spend its reserve on all entries.
+    /// Like `DiskSpace`, with a longer answer. The leader also says whether a follower with a full disk should use its
+    /// reserved disk space for all entries.
     DiskReport {
         spends_reserve: bool,
     },
@@ -400,7 +405,8 @@ pub enum Request {
         from: u64,
         to: u64,
     },
-    /// A node asks for the snapshot at the receiver's cut, from the byte `offset` on, because its own is damaged.
+    /// A node asks for the receiver's snapshot at the start of its log (the cut), from the byte `offset` on, because
+    /// the node's own snapshot is damaged.
     Cut {
         offset: u64,
     },
@@ -409,7 +415,8 @@ pub enum Request {
         continuous: bool,
         file: bool,
     },
-    /// The founder announces a new cluster to a founding member. The answer is [`Response::Probe`].
+    /// The node that has formed a new cluster announces it to another founding member. The answer is
+    /// [`Response::Probe`].
     Found(FormedCluster),
 }
 
@@ -441,7 +448,8 @@ pub enum Response {
     },
     DiskReport(DiskReport),
     Entries(EntriesReply),
-    /// `None` if the summary still has the known checksum.
+    /// The summary of the receiver's configuration file. `None` if that summary still has the checksum `known` from the
+    /// request.
     Configuration(Option<Arc<FileSummary>>),
     /// The next bytes of the snapshot. Empty at its end.
     Cut(Bytes),
@@ -460,7 +468,7 @@ pub struct DiskReport {
     pub log_bytes: u64,
     /// The size of the log at which the disk is full.
     pub capacity_bytes: u64,
-    /// The reserved space that cleaning may use without making the disk full.
+    /// The reserved space that log cleaning may use for its copies without making the disk count as full.
     pub copy_bytes: u64,
     /// The index after the last entry of the log.
     pub end_index: u64,

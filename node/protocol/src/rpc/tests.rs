@@ -271,7 +271,8 @@ fn outcomes() -> Vec<PublishOutcome> {
     ]
 }
 
-/// Released nodes must read these frames. A new kind of frame gets a test of its own.
+/// The encoding must not change, because released nodes must read these frames. Add a separate test for a new kind of
+/// frame.
 #[test]
 fn the_bytes_of_the_frames_do_not_change() {
     let header = header();

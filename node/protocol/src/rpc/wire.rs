@@ -17,10 +17,10 @@ use crate::{
     wire, wire_with,
 };
 
-/// The style of a log id that is written like an option, but is always there.
+/// The encoding style for a log id that is written like an `Option`, but is always present.
 struct Present;
 
-/// The style of bytes without a length, which fill the rest of the frame.
+/// The encoding style for bytes that have no length prefix and fill the rest of the frame.
 struct Rest;
 
 wire_with!(
@@ -152,8 +152,9 @@ impl Request {
     }
 }
 
-/// Versions before log format 4 read only up to `network`, and conclude the format from the first field. So a pinned node
-/// lowers that field, and says at the end which frames it really reads. Fields of later versions are ignored.
+/// Versions before log format 4 read only up to `network`, and infer the log format from the first field, the frame
+/// version. So a node that is pinned to an older format lowers that field, and appends the frame version that it really
+/// reads. Fields of later versions are ignored.
 impl Wire<Fixed> for Hello {
     fn put(&self, out: &mut BytesMut) {
         out.put_u32_le(self.frames.min(self.max_format.frames()));

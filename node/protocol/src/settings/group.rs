@@ -19,7 +19,8 @@ settings! {
             help: "A job is dead after this many attempts [default: unchanged; 10 for a new queue, 5 for a new group]",
             error: "the maximum of deliveries is 1 to 1000000",
         },
-        /// Up to 32 delays after the first and further nacks. The last one repeats.
+        /// Up to 32 retry delays: the first applies after the first nack, the second after the second nack, and so on.
+        /// The last delay repeats.
         backoff_ms: Vec<u64> = Vec::new() => {
             tag: 2, option: "backoff", kind: Kind::Delays, needs_manage: false,
             help: "The delays after the first and further failures, such as `1s,10s,1m`; the last one repeats. `none` removes them",
@@ -48,7 +49,7 @@ settings! {
             help: "Lengthen each delay of the backoff by up to this share of it, such as `0.25`",
             error: "the jitter is a number from 0 to 1",
         },
-        /// From this attempt on, a job that timed out or lost its worker waits for the backoff, too.
+        /// From this attempt on, the backoff delay also applies to a job that timed out or lost its worker.
         backoff_crashes_from: Option<u64> = None, since 4 => {
             tag: 7, option: "backoff-crashes-from", kind: Kind::Limit(Unit::Count), needs_manage: false,
             help: "From this attempt on, a job that timed out or lost its worker waits for the backoff, too; `none` for never",
@@ -72,7 +73,7 @@ settings! {
             help: "Run at most this many jobs at once, over all workers; `none` for no limit",
             error: "max_running is a number from 1 up, or none; to stop a group, pause it",
         },
-        /// The limit of deliveries, including repeated ones.
+        /// The rate limit for deliveries, including redeliveries.
         rate: Option<Rate> = None, since 4 => {
             tag: 11, option: "rate", kind: Kind::Rate,
             help: "Start at most this many jobs in a time, over all workers, such as `10/s` or `500/15m`; `none` for no limit",

@@ -40,7 +40,8 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// `String` of up to so many bytes; a length and the bytes.
     Text(usize),
-    /// `Option<String>`, a pattern of keys. A change names `None` as [`ALL_KEYS`]. It is encoded like a text.
+    /// `Option<String>`, a pattern of keys. In a change, `None` is written as [`ALL_KEYS`]. The value is encoded like a
+    /// text.
     Keys,
     /// [`Share`]; its thousandths as a varint.
     Share,

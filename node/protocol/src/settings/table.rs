@@ -81,14 +81,14 @@ macro_rules! settings {
         );
 
         impl $changes {
-            /// Returns the named settings.
+            /// Returns the settings that this change sets.
             pub fn values(&self) -> Values {
                 let values = [$(self.$name.as_ref().map(|value| serde_json::json!(value)),)+];
                 Values($all::FIELDS.iter().zip(values).filter_map(|(field, value)| Some((field, value?))).collect())
             }
         }
 
-        /// Panics like the method `with` of the settings.
+        /// Panics if a value has the wrong type, like the method `with` of the struct of all settings.
         impl From<&Values> for $changes {
             fn from(values: &Values) -> Self {
                 let mut changes = Self::default();

@@ -31,7 +31,7 @@ fn value(kind: &'static Kind) -> BoxedStrategy<Value> {
     }
 }
 
-/// Some of the settings, in any order.
+/// Generates a subset of the settings with values, in any order.
 fn values(fields: &'static [Field]) -> impl Strategy<Value = Values> {
     let all: Vec<_> = fields
         .iter()

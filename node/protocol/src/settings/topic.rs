@@ -50,7 +50,7 @@ settings! {
             help: "Any text of up to 1,024 bytes",
             error: "a description has at most 1024 bytes",
         },
-        /// With `done`, a record is also deleted when a group has ended it and no group needs it.
+        /// With `done`, a record is also deleted when a group has finished it and no other group still needs it.
         retention: Retention = Retention::Limits, since 4 => {
             tag: 7, option: "retention", kind: Kind::Choice(&["limits", "done"]),
             help: "With `done`, delete a record when a group has ended it and no group needs it",

@@ -32,7 +32,7 @@ impl Share {
     }
 }
 
-/// Takes the nearest share.
+/// Rounds to the nearest valid share.
 impl From<f64> for Share {
     #[expect(
         clippy::cast_possible_truncation,
@@ -53,7 +53,7 @@ impl From<Share> for f64 {
 pub(super) const RATE_ERROR: &str =
     "a rate is 1 to 1000000000 jobs in 1 millisecond to 30 days, such as 10/s, or none";
 
-/// No interval of `per_ms` has more than `count` deliveries.
+/// A rate limit: at most `count` deliveries in any interval of `per_ms` milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(
     feature = "schema",
@@ -89,10 +89,11 @@ impl Rate {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Retention {
-    /// Only its limits.
+    /// Only the topic's limits delete records.
     #[default]
     Limits,
-    /// A record is also deleted when a group has ended it, no group needs it, and it is older than `keep_done_ms`.
+    /// A record is also deleted when a group has finished it, no other group still needs it, and it is older than
+    /// `keep_done_ms`.
     Done,
 }
 
@@ -122,7 +123,7 @@ pub enum OnExhausted {
     /// The key's next record is delivered.
     #[default]
     DeadLetter,
-    /// The key is parked until the dead letter is redriven or dropped.
+    /// The key is blocked (parked) until the dead letter is redriven or dropped.
     Hold,
 }
 

@@ -9,7 +9,7 @@ use crate::ids::ClusterId;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackupAges {
-    /// By `wiber backup --follow`.
+    /// The age of the continuous backup that `wiber backup --follow` makes.
     pub continuous_ms: Option<u64>,
     pub file_ms: Option<u64>,
 }
@@ -32,7 +32,8 @@ pub enum BackupEvent {
     Stored {
         time_us: i64,
     },
-    /// A continuous backup has the log up to `index`, and will ask for the later entries. Without a time, it can restore nothing.
+    /// A continuous backup has the log up to `index`, and will ask for the later entries. If the event has no time,
+    /// nothing can be restored from that backup yet.
     Follows {
         index: Option<u64>,
         time_us: Option<i64>,

@@ -10,15 +10,15 @@ pub struct CleaningStatus {
     pub live_bytes: u64,
     /// An estimate of the log's bytes that are no longer needed.
     pub dead_bytes: u64,
-    /// The bytes that cleaning has written again since the log began.
+    /// The number of bytes that log cleaning has copied since the log began.
     pub copied_bytes: u64,
 }
 
-/// What is left of a disk that is filling, and what fills it.
+/// The remaining space on a disk that is filling up, and the topics that use the most.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Filling {
-    /// The space for further messages, including what cleaning can return.
+    /// The space for further messages, including the space that log cleaning can free.
     pub room_bytes: u64,
     /// Up to three topics, the largest one first.
     pub largest_topics: Vec<TopicSize>,
@@ -40,10 +40,11 @@ pub struct LimitsStatus {
     /// The stored records with a key or a time to live.
     pub tracked_records: LimitUse,
     pub delayed_records: LimitUse,
-    /// This limit and the following ones are fixed, and exist from log format 5 on.
+    /// The number of sleeping jobs. This limit and the following ones cannot be configured, and exist from log format 5
+    /// on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleeping_jobs: Option<LimitUse>,
-    /// Only the steps and children of open and dead jobs count.
+    /// The number of stored steps. Only the steps and children of unfinished and dead jobs count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_steps: Option<LimitUse>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

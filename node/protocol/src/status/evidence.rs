@@ -31,7 +31,8 @@ pub struct Audit {
     /// The commit index, read together with `term`, `members` and each `match_index`. `flushed_index` and `tail` are read
     /// later.
     pub commit_index: u64,
-    /// Whether the membership at `commit_index` has a single set of voters, the one in `members`.
+    /// Whether no membership change is in progress at `commit_index`: there is a single set of voters, the one in
+    /// `members`.
     pub voters_settled: bool,
     /// The term of the entry at `applied_index`.
     pub applied_term: u64,

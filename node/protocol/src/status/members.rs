@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Formation, MemberStatus, NodeStatus, Role};
 
-/// The place of a running node in the cluster.
+/// The membership status of a running node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -58,7 +58,7 @@ impl MemberList {
         // Nodes of older versions report only their peers. Prefer the leader, which knows the current membership.
         let leading = |status: &NodeStatus| (status.role == Role::Leader).then_some(status.term);
         formed()
-            // A node that is still starting reports the nodes of its `cluster.yaml` as peers.
+            // Skip a node that is still starting, because it reports the nodes of its `cluster.yaml` as peers.
             .filter(|status| status.role != Role::Learner || status.term > 0)
             .filter(|status| status.role == Role::Leader || !status.peers.is_empty())
             .max_by_key(|status| (same_cluster(status), leading(status), status.last_log_index))
@@ -89,7 +89,7 @@ impl MemberList {
         self.0.iter().any(|member| member.id == id)
     }
 
-    /// Returns the place of a running node in the cluster.
+    /// Returns the membership status of a running node.
     pub fn standing(&self, status: &NodeStatus) -> Standing {
         if status.formation != Formation::Formed {
             return Standing::Unknown;
@@ -117,7 +117,7 @@ impl MemberList {
         let id = &status.id;
         let reason = status.out_of_service.as_deref();
         match self.standing(status) {
-            // The node knows the leader's own answer.
+            // Use the node's own reason, which quotes the leader's answer to its request to join.
             Standing::NotMember if let Some(reason) = reason => {
                 let verdict = format!("{id} is not a member");
                 Some(if reason.starts_with(&verdict) {
@@ -129,7 +129,7 @@ impl MemberList {
             Standing::NotMember if self.asks_to_join(status) => Some(format!(
                 "{id} is not a member yet: it asks to join in place of the member {id}, which has another data folder"
             )),
-            // A node that does not ask to join has a leader of its own.
+            // The node has a member's name, but has a leader and does not ask to join. So it runs in another cluster.
             Standing::NotMember if self.has_name(id) && status.leader.is_some() => Some(format!(
                 "{id} is not a member: it has another data folder than the member {id}, and seems to run in another cluster; stop it, \
                  and start the member with its own folder"
@@ -200,7 +200,7 @@ mod tests {
         );
         let why = members.why_no_part(&expelled).unwrap();
         assert!(why.contains("another data folder"), "{why}");
-        // A node of the first release stays outside. A current one asks to join, and then knows why it may not.
+        // A node of the first release does not ask to join. A current node asks, and then learns why it is refused.
         let mut first_release = expelled.clone();
         first_release.members.clear();
         assert!(members.asks_to_join(&expelled) && !members.asks_to_join(&first_release));

@@ -119,7 +119,7 @@ pub struct Verdict {
     pub candidates: Vec<String>,
 }
 
-/// The facts that a [`Verdict`] rests on. Members are named by their place in `members`.
+/// The facts from which a [`Verdict`] is computed. Members are identified by their index in `members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
     members: Vec<Member>,
@@ -133,11 +133,12 @@ pub struct Quorum {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Member {
     id: String,
-    /// The member's own troubles, the most serious one first. The troubles of links follow from [`Quorum::cuts`].
+    /// The member's own problems, the most serious one first. Problems of network links are derived from
+    /// [`Quorum::cuts`].
     troubles: Vec<Trouble>,
 }
 
-/// What is known about a leader beyond its links.
+/// What is known about a leader, apart from its network links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leadership {
     Established,
@@ -169,7 +170,7 @@ const NO_PROMPT_WRITE: &[Trouble] = &[
 ];
 
 impl Quorum {
-    /// Judges the facts.
+    /// Decides from these facts whether the cluster can store a message, and which nodes may still fail.
     pub fn verdict(&self) -> Verdict {
         let names = |keep: &dyn Fn(usize) -> bool| -> Vec<String> {
             let kept = self.voters().filter(|at| keep(*at));
@@ -273,7 +274,7 @@ impl Quorum {
                     Leadership::FollowersFull => Outlook::DiskFull,
                     _ if self.gathers(leader, NO_PROMPT_WRITE, &[]) => Outlook::Stores,
                     _ if self.gathers(leader, NO_WRITE, &[]) => Outlook::CatchingUp,
-                    // A leader with a full disk hands leadership over.
+                    // Report an election, because a leader with a full disk hands leadership over to another node.
                     _ if has_candidate && self.has(leader, NO_WRITE) => Outlook::Electing,
                     _ => Outlook::DiskFull,
                 }
@@ -322,8 +323,8 @@ impl Quorum {
         helps(leader) && self.voter_sets.iter().all(has_majority)
     }
 
-    /// Returns whether the voter `at` can win an election. Doubts about the ends of logs are settled once all voters
-    /// answer.
+    /// Returns whether the voter `at` can win an election. Nodes that may have lost the end of their log vote normally
+    /// once all voters answer.
     fn can_win(&self, at: usize, failed: &[usize]) -> bool {
         const NO_VOTE: &[Trouble] = &[
             Trouble::Repairing,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ZoneRules {
-    /// Such as `2025b`.
+    /// The version of the database, such as `2025b`.
     pub version: String,
     pub source: ZoneSource,
     /// `null` if the machine has no time zone rules, or if its rules do not state a version.

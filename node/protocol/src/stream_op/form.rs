@@ -183,7 +183,8 @@ impl ConsumerDefinition {
         }
     }
 
-    /// Without tags, `settings.keys` stays empty, because only the caller knows whether the filters are those of a group.
+    /// Reads a definition in any log format. If the settings are not tagged, `settings.keys` stays empty, because only
+    /// the caller knows whether the filters are the keys of a group.
     fn read_any(reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut definition = Self {
             filters: reader.get("consumer filters")?,

@@ -18,24 +18,25 @@ pub const IMPORT_FORMAT: u32 = 4;
 pub const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// The highest sequence of a stream. JavaScript counts exactly only up to 2^53.
 pub const MAX_SEQUENCE: u64 = 1 << 52;
-/// A consumer keeps this many unacknowledged messages. It delivers the later ones like new ones.
+/// Maximum number of unacknowledged messages that an imported consumer keeps. It delivers the later ones as if they
+/// were new.
 pub const MAX_UNACKNOWLEDGED: usize = 65_536;
 
 /// What an imported record stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Imported {
-    /// A message that had this age on its arrival.
+    /// A copied message. `age_ms` is how old the message was when it was imported.
     Message { age_ms: u64 },
     /// A deleted message. It uses up an offset, because a topic's records in one entry have consecutive offsets.
     Gap,
 }
 
-/// A step of a pass in the log.
+/// The log record for one step of an import pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ImportOp {
-    /// Begins a pass. The stream must either be a copy of the same source, identified by its creation time, or never have
-    /// had a message.
+    /// Begins an import pass. The stream must either be a copy of the same source, identified by its creation time, or
+    /// never have had a message.
     Begin {
         created_us: i64,
     },
@@ -53,7 +54,7 @@ pub enum ImportOp {
         definition: ConsumerDefinition,
         position: Position,
     },
-    /// Ends a pass. The source had its last message at this time.
+    /// Ends an import pass. The source had its last message at this time.
     End {
         last_us: Option<i64>,
     },
@@ -90,10 +91,10 @@ pub struct Request {
     pub step: Step,
 }
 
-/// The steps of a pass, in their order. Configurations are the JSON of `nats-server`.
+/// The steps of an import pass, in their order. Configurations are the JSON of `nats-server`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Changes nothing. The remarks of the answer say what Wiber refuses.
+    /// A dry run that changes nothing. The remarks in the answer say which settings Wiber refuses.
     Check { config: String, consumers: Vec<String> },
     /// Deletes a copy that cannot be continued.
     Discard,
@@ -109,7 +110,7 @@ pub enum Step {
         messages: Vec<Message>,
         last: u64,
     },
-    /// The remarks of the answer name the consumers that will repeat acknowledged messages.
+    /// Copies these consumers. The remarks in the answer name the consumers that will redeliver acknowledged messages.
     Consumers { consumers: Vec<SourceConsumer> },
     /// Deletes all durable consumers except the listed ones, and ends the pass.
     End {
@@ -142,7 +143,8 @@ pub struct SourceConsumer {
 pub struct Answer {
     pub last: u64,
     pub messages: u64,
-    /// False if Wiber has stored a scheduled message, a marker or an advisory since the last pass.
+    /// Whether the import can continue with this copy. False if Wiber has stored a scheduled message, a marker or an
+    /// advisory in it since the last pass.
     pub can_continue: bool,
     pub max_message_bytes: u64,
     pub remarks: Vec<String>,

@@ -21,7 +21,7 @@ pub enum Life {
     Plain,
     /// When the record's time to live ends, older records of its key are not deleted with it.
     Alone,
-    /// Like `Alone`, and no marker follows it.
+    /// Like `Alone`, and no delete marker is published when the record expires.
     Marker,
     /// Never, not even by `max_age`.
     Lasting,
@@ -35,13 +35,14 @@ pub enum LeaderTaskKind {
     Advisory,
 }
 
-/// Names the leader task that a message fulfils. The message is refused unless its stream still has that leader task.
+/// Identifies the leader task (a scheduled message, marker or advisory) that a message carries out. The message is
+/// refused unless its stream still has that task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fulfilment {
     pub kind: LeaderTaskKind,
     /// For a schedule, its offset. For any other task, the same as `serial`.
     pub number: u64,
-    /// No other leader task ever has this number.
+    /// A number that no other leader task ever has.
     pub serial: u64,
 }
 

@@ -63,7 +63,7 @@ impl Name {
     }
 }
 
-/// Returns whether connections to `host` wait for its first addresses.
+/// Returns whether the first DNS lookup of `host` is still running, so that connections to it must wait.
 pub fn is_awaited(host: &str) -> bool {
     let is_awaited = |name: &Name| name.is_pending && name.addresses.is_empty();
     NAMES
@@ -192,7 +192,8 @@ async fn addresses(host: &str, resolve: Resolver) -> io::Result<Vec<SocketAddr>>
     if earlier.is_empty() {
         return current.await;
     }
-    // The nodes must find each other while the name servers are down.
+    // If the lookup is slow, use the addresses of an earlier one, because the nodes must find each other while the name
+    // servers are down.
     Ok(timeout(PATIENCE, current)
         .await
         .ok()

@@ -115,7 +115,8 @@ impl Acceptor {
                 Ok((stream, peer)) => match self.slots.clone().try_acquire_owned() {
                     Ok(permit) => {
                         let watched = self.prepare(&stream, peer).unwrap_or_else(|error| {
-                            // Some systems refuse options once the peer has closed the connection.
+                            // Only log the error, because some systems refuse socket options once the peer has closed
+                            // the connection.
                             tracing::debug!(target: "net", "cannot set the options of the connection of {peer}: {error}");
                             None
                         });
@@ -148,7 +149,7 @@ impl Acceptor {
     }
 }
 
-/// The time since a log line, so that the line is not repeated for every connection.
+/// Limits how often a log line is written, so that the line is not repeated for every connection.
 #[derive(Default)]
 pub struct LogInterval(Option<Instant>);
 

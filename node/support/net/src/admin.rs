@@ -196,12 +196,12 @@ pub fn statuses(nodes: &[NodeSpec]) -> io::Result<Vec<Option<NodeStatus>>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    // A node must not count as lost because DNS is slow.
+    // Wait for the DNS lookups first, so that a slow DNS does not make a node count as lost.
     wiber_names::Lookups::of(nodes.iter().map(|node| &*node.host)).block_for_all();
     let answers = runtime.block_on(join_all(nodes.iter().map(async |node| {
         match fetch(node, get("/status"), Duration::from_secs(2)).await {
             Ok((_, body)) => Ok(serde_json::from_slice(&body).ok()),
-            // This node runs, so it must not count as lost.
+            // A denial shows that the node runs, so fail instead of reporting the node as lost.
             Err(error) if error.is_denied() => Err(io::Error::other(format!(
                 "{} runs, but its status is unknown: {error}",
                 node.id

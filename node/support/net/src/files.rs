@@ -27,7 +27,7 @@ pub fn follow(
         return Ok(());
     }
     let watch = move || {
-        // `apply` reports a file that cannot be read.
+        // Ignore read errors here, because `apply` reports a file that cannot be read.
         let look = || {
             paths()
                 .iter()

@@ -36,7 +36,8 @@ fn is_ignored() -> bool {
         // SIGHUP is signal 1, the lowest bit.
         Some(u128::from_str_radix(mask.trim(), 16).ok()? & 1 == 1)
     };
-    // macOS has no /proc. A child inherits ignored signals, so it survives its own SIGHUP only under `nohup`.
+    // macOS has no /proc, so test with a child process that sends itself SIGHUP. A child inherits ignored signals, so
+    // it survives only under `nohup`.
     by_proc().unwrap_or_else(|| {
         let child = Command::new("sh").args(["-c", "kill -HUP $$"]).status();
         child.is_ok_and(|status| status.success())

@@ -32,7 +32,7 @@ impl<S> Sockets<S> {
             }
             match open(*address) {
                 Ok(socket) => self.0.push((*address, socket)),
-                // The address may belong to another machine.
+                // Only log the failure, because the address may belong to another machine.
                 Err(error) => tracing::trace!(target: "net", "cannot listen on {address}: {error}"),
             }
             if self.0.len() > MAX_SOCKETS {
@@ -66,7 +66,7 @@ impl From<TcpListener> for Listener {
 }
 
 impl Listener {
-    /// `first` listens on an address of `host`.
+    /// Creates the listener for `host`. `first` is a socket that already listens on one of the host's addresses.
     pub fn of(first: std::net::TcpListener, host: &str) -> io::Result<Self> {
         Ok(Self {
             name: is_name(host).then(|| (host.to_owned(), Instant::now())),
@@ -107,7 +107,7 @@ impl Listener {
 fn socket_for(address: SocketAddr, kind: Type) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, None)?;
     if address.is_ipv6() {
-        // `::` includes IPv4, whatever the system's default is.
+        // Make `::` accept IPv4 connections too, whatever the system's default is.
         socket.set_only_v6(false)?;
     }
     socket.set_nonblocking(true)?;

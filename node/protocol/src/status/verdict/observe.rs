@@ -41,7 +41,7 @@ impl NodeStatus {
     }
 
     /// Returns whether this node believes that it leads, although `other` leads or follows in a later term. A candidate
-    /// ends no term, because it may be the node that is cut off.
+    /// in a later term does not count, because the candidate may be the node that is cut off.
     pub fn is_deposed_by(&self, other: &Self) -> bool {
         self.role == Role::Leader
             && other.role != Role::Candidate
@@ -58,7 +58,8 @@ impl NodeStatus {
         match self.role {
             Role::Leader if self.quorum_ack_ms.is_none() => peer.connected,
             Role::Leader => peer.connected && peer.last_ack_ms.is_some_and(|ms| !self.is_silence(ms)),
-            // A follower of an older version may connect to another follower only for an election.
+            // Do not require a connection on a node of an older version, because such a follower may connect to another
+            // follower only for an election.
             _ => (peer.connected || self.silence_ms.is_none()) && !peer.is_suspected(),
         }
     }
@@ -168,14 +169,16 @@ fn troubles(
 ) -> Vec<Trouble> {
     let storage = own.map(|status| &status.storage);
     let is_damaged = storage.is_some_and(|storage| storage.damage.is_some());
-    // A new leader does not know the position of a follower before its first answer.
+    // Fall back to the follower's own flushed index, because a new leader does not know a follower's position before
+    // its first answer.
     let is_behind = seen.is_some_and(|(leader, peer)| {
         let position = peer.match_index.or(own.map(|own| own.flushed_index));
         let position = position.or(peer.last_ack_ms.map(|_| 0));
         position.is_some_and(|index| leader.is_far_ahead_of(index))
     });
     let is_opening = own.is_some_and(NodeStatus::is_opening);
-    // A follower stops answering the leader some seconds before it calls its disk hung.
+    // Also treat a stalled flush on a silent follower as a hung disk, because a follower stops answering the leader
+    // some seconds before it reports the hang itself.
     let is_silent = |(leader, peer): (&NodeStatus, &PeerStatus)| peer.connected && !leader.reaches(peer);
     let hangs = match storage {
         Some(storage) => storage.is_hung || (storage.stalled_ms >= STALLED_MS && seen.is_some_and(is_silent)),

@@ -62,7 +62,7 @@ impl Cluster {
         peers.find(|known| known.raft_id.0 == peer as u64).unwrap()
     }
 
-    /// The requests of `from` to `to` get no answers. The connection stays open.
+    /// Makes the requests from node `from` to node `to` go unanswered. The connection stays open.
     fn cut(mut self, from: usize, to: usize) -> Self {
         let peer = self.peer(from, to);
         (peer.last_ack_ms, peer.suspicion) = (peer.last_ack_ms.map(|_| 1_500), Some(20.0));
@@ -101,7 +101,8 @@ impl Cluster {
     }
 }
 
-/// `expected` has the outlook, the number of nodes that may fail, the needed nodes, and the troubles.
+/// Asserts the verdict. `expected` has the outlook, the number of nodes that may fail, the needed nodes, and the
+/// troubles.
 #[track_caller]
 fn check(quorum: &Quorum, expected: &str) {
     let verdict = quorum.verdict();

@@ -15,9 +15,10 @@ use tokio::{
     sync::Notify,
 };
 
-/// The largest grant.
+/// The largest grant, which is the maximum size of one data frame.
 pub(super) const MAX_DATA_BYTES: usize = 64 << 10;
-/// Each side of a new channel has this grant, so the first line needs no round trip.
+/// Each side of a new channel may send this many bytes without a grant from the other side, so the first line needs no
+/// round trip.
 const FIRST_GRANT_BYTES: usize = 512;
 /// Writers wait while this many bytes of frames are unsent.
 const PAUSE_BYTES: usize = 256 << 10;
@@ -64,7 +65,7 @@ struct State {
     channels: BTreeMap<u64, Side>,
     last_id: u64,
     unsent: Vec<u8>,
-    /// The channels whose writers wait for room in `unsent`.
+    /// The channels whose writers wait until `unsent` has space.
     paused: Vec<u64>,
     /// Why the connection has ended.
     ended: Option<io::ErrorKind>,
