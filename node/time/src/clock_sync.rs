@@ -210,7 +210,7 @@ impl ClockSync {
         self.peers[peer].sends(nonce, now_ns);
     }
 
-    /// A probe arrived at `received_ns`. Returns the answer to it.
+    /// Returns the answer to a probe that arrived at `received_ns`.
     pub fn answers(&self, received_ns: i64, now: &Now) -> ClockAnswer {
         ClockAnswer {
             machine: self.own.machine,
@@ -261,7 +261,7 @@ impl ClockSync {
     /// theirs when they see the new `run`.
     pub fn changes_rate(&mut self, run: u64) {
         self.own.run = run;
-        // The old error bound is not valid at the new rate.
+        // Clear the error bound, because it is not valid at the new rate.
         self.reading.bound = None;
         self.peers.iter_mut().for_each(Peer::forget);
     }
@@ -313,7 +313,7 @@ impl ClockSync {
             .map_or_else(|| self.own.name.clone(), |peer| peer.name.clone())
     }
 
-    /// Returns whether a promise that this node made before its restart may still be valid.
+    /// Returns whether peers may still rely on a clock model that this node announced before its restart.
     fn may_have_promised(&self, now_ns: i64) -> bool {
         let since_ns = self.started_ns.map_or(0, |started_ns| now_ns - started_ns);
         since_ns < LEASE_OVER_NS

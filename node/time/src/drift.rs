@@ -108,7 +108,7 @@ fn bounds(samples: &VecDeque<Sample>) -> Option<Interval> {
             hi = hi.min(rate_ppb(later.offset.hi.saturating_sub(earlier.offset.lo), span_ns) + 1);
         }
     }
-    // Rounding or a slow change of the rate can make `lo` slightly larger than `hi`.
+    // Tolerate `lo` slightly above `hi`, which rounding or a slow change of the rate can cause.
     (lo - hi <= 2 * WANDER_PPB).then(|| Interval::new(lo.min(hi), hi.max(lo)))
 }
 

@@ -291,7 +291,8 @@ impl Peer {
         } = heard.answer.course.filter(|model| model.is_steady)?;
         let rate_ppb = i64::from(rate_ppb);
         let age = Interval::new((now_ns - heard.at_ns).max(0), (now_ns - heard.asked_ns).max(0));
-        // This node's clock may run faster or slower than the peer's, so the measured age may be slightly wrong.
+        // Widen the result, because this node's clock may run faster or slower than the peer's, so the measured age may
+        // be slightly wrong.
         let mistaken_ns = drifted(drifted(age.hi, MAX_RATE_PPB), rate_ppb).abs();
         Some(clock_model::announced(self.offset(now_ns)?, ahead_ns, rate_ppb, age).widened(mistaken_ns + 1))
     }
@@ -385,7 +386,7 @@ impl Votes {
     }
 }
 
-/// Outside a membership change there is only one voter set.
+/// Creates the membership in a single voter set, which is all there is outside a membership change.
 impl From<bool> for Votes {
     fn from(is_voter: bool) -> Self {
         Self::of([is_voter])

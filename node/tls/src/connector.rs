@@ -123,7 +123,8 @@ impl Connector {
 
     /// Returns how many round trips [`Self::open_and_log_in`] takes.
     pub fn round_trips(&self) -> u32 {
-        // Asking whether the node takes a password without TLS costs two round trips: the question and a new connection.
+        // Add two round trips for asking whether the node accepts a password without TLS: the question, and a new
+        // connection.
         let asking = 2 * u32::from(self.may_send_in_clear());
         1 + u32::from(self.tls.is_some()) + u32::from(self.credentials.is_some()) + asking
     }
@@ -189,9 +190,10 @@ impl Connector {
             answer.push(stream.read_u8().await?);
         }
         match String::from_utf8_lossy(&answer).trim_end() {
-            // A node without `tls:` has no users, and does not know the verb.
+            // Accept `ERR unknown` too: a node without `tls:` has no users, and does not know the verb `AUTH`.
             "OK authenticated" | "ERR unknown" => Ok(stream),
-            // A server that is not a Wiber node may echo the login in its answer.
+            // Do not quote an answer that contains `AUTH`, because a server that is not a Wiber node may echo the
+            // login.
             line if line
                 .split(|c: char| !c.is_ascii_alphabetic())
                 .any(|word| word.eq_ignore_ascii_case("AUTH")) =>

@@ -21,7 +21,7 @@ pub(crate) const RENEW_WITHIN_S: u64 = 30 * DAY_S;
 pub struct Expiry {
     /// In Unix seconds.
     pub at_s: u64,
-    /// Which certificate it is.
+    /// A description of the certificate, for warnings.
     what: String,
     way_out: &'static str,
 }
@@ -81,7 +81,7 @@ impl Expiry {
 fn not_after_s(certificate: &[u8]) -> Option<u64> {
     let parts = Vec::<AnyRef<'_>>::from_der(certificate).ok()?;
     let fields: Vec<AnyRef<'_>> = parts.first()?.decode_as().ok()?;
-    // Before the validity: the optional version, the serial number, the algorithm and the issuer.
+    // Skip the fields before the validity: the optional version, the serial number, the algorithm and the issuer.
     let has_version = fields.first()?.tag().is_context_specific();
     let validity: Vec<AnyRef<'_>> = fields.get(usize::from(has_version) + 3)?.decode_as().ok()?;
     let not_after = validity.get(1)?;

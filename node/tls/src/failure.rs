@@ -6,7 +6,7 @@ use rustls::{AlertDescription, CertificateError, Error};
 
 /// Returns whether a certificate or a password was refused, so that another attempt would fail as well.
 pub fn is_denied(error: &io::Error) -> bool {
-    // The operating system uses the same kind for a connection that a firewall blocks.
+    // Exclude errors from the operating system, which uses the same kind for a connection that a firewall blocks.
     error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none()
 }
 

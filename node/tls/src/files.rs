@@ -50,7 +50,8 @@ pub(crate) fn server(own: Arc<CertifiedKey>, clients: Arc<dyn ClientCertVerifier
     Arc::new(config)
 }
 
-/// Names the provider explicitly, because a program that uses the client library may link a second one.
+/// Returns the crypto provider. It is named explicitly, because a program that uses the client library may link a
+/// second provider.
 #[allow(
     deprecated,
     reason = "ring has no post-quantum algorithms, but builds much faster than the alternative"
@@ -100,7 +101,7 @@ pub(crate) fn roots(ca: &Path) -> Result<(Arc<RootCertStore>, Option<Expiry>), T
     Ok((Arc::new(roots), expiry))
 }
 
-/// Returns at least one certificate.
+/// Reads the certificates in a PEM file. Fails if there is none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = read(path, "certificate")?;
     match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
@@ -115,7 +116,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 fn read(path: &Path, what: &str) -> Result<Vec<u8>, TlsError> {
     let bytes = std::fs::read(path)
         .map_err(|error| TlsError::new(path, format!("cannot read the {what}: {error}")))?;
-    // A file that was joined from several can have a byte order mark before each part.
+    // Remove all byte order marks, because a file that was concatenated from several can have one before each part.
     Ok(String::from_utf8_lossy(&bytes)
         .replace('\u{feff}', "")
         .into_bytes())

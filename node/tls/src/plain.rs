@@ -31,7 +31,8 @@ pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpSt
     } else if first.starts_with(b"ERR unauthorized") {
         return Err(needs_tls());
     } else {
-        // The node lets this machine in without a login. A login would still limit the client to its user's rights.
+        // The node accepts this machine without a login. Still check whether it has users, because a login would limit
+        // the client to its user's rights.
         match ask(format!("AUTH {user}\n").as_bytes()).await? {
             line if line.starts_with(b"ERR unauthorized: wrong user") => {
                 ask(TLS_START).await? == NO_TLS_ALERT

@@ -245,7 +245,7 @@ impl TopicFacts<'_> {
 
     fn rank(self, order: TopicOrder, groups: &[GroupSummary]) -> u64 {
         match order {
-            // Rank by a coarse measure of the rate, because the exact rate would make the rows change places all the
+            // Rank only by whether the topic is busy, because the exact rate would make the rows change places all the
             // time.
             TopicOrder::Attention => {
                 4 * self.severity(groups)

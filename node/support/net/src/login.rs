@@ -20,7 +20,7 @@ use crate::files;
 pub const PASSWORD_VARIABLE: &str = "WIBER_PASSWORD";
 
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
-/// The followed files, each with the time of its last change before the start.
+/// The watched files, each with the time of its last change before this process started.
 static FILES: OnceLock<Vec<(PathBuf, Option<SystemTime>)>> = OnceLock::new();
 
 /// Returns whether a file has changed so recently that this process may not have reloaded it yet.

@@ -1,7 +1,8 @@
-//! Limits the connections whose clients have not authenticated yet, so that strangers cannot occupy a port.
+//! Limits the connections whose clients have not authenticated yet, so that unauthenticated clients cannot occupy a
+//! port.
 //!
-//! At the limit, the address with the most such connections loses its oldest one. Refusing the new connection instead
-//! would let idle strangers lock everybody out.
+//! At the limit, the address with the most such connections loses its oldest connection. Refusing the new connection
+//! instead would let idle, unauthenticated clients lock everybody out.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, time::Duration};
 

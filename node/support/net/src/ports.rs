@@ -212,7 +212,8 @@ mod tests {
             host: host.into(),
             port: 9102,
         };
-        // An address for documentation (RFC 5737). It is only parsed.
+        // 192.0.2.1 is an address reserved for documentation (RFC 5737). The test only parses it, and never connects to
+        // it.
         let (near, far) = (other("127.0.0.1"), other("192.0.2.1"));
         let warning = |entry: &NodeEntry, others: &[NodeSpec]| {
             unreachable_warning(entry, &Ports::bind(entry).unwrap(), others)

@@ -41,7 +41,8 @@ pub(crate) fn hasten(stream: &TcpStream) {
     set_longest_pause(stream, SHORT_PAUSE_MS);
 }
 
-/// Gives a client that pauses the usual time to take the rest of its output. Call it before closing the socket.
+/// Restores the default pause between window probes, so that a client that has paused reading gets the usual time to
+/// read the rest of its output. Call this before closing the socket.
 pub fn restore(stream: &TcpStream) {
     set_longest_pause(stream, DEFAULT_PAUSE_MS);
 }

@@ -94,8 +94,8 @@ async fn send_and_close(mut stream: TcpStream, answer: &[u8], awaits_request: bo
     let closing = async {
         stream.write_all(answer).await?;
         stream.shutdown().await?;
-        // If the connection were closed before the client's data is read, the system would reset it, and the client
-        // could lose the answer.
+        // Read and discard the client's data before closing. Otherwise the system would reset the connection, and the
+        // client could lose the answer.
         let mut unread = [0; 4096];
         while stream.read(&mut unread).await? > 0 {}
         Ok(())

@@ -44,7 +44,7 @@ const LONGEST_REST: Duration = Duration::from_secs(30);
 /// `(peer address, local address)` of a socket.
 type SocketAddresses = (SocketAddr, SocketAddr);
 
-/// The open connections of one port.
+/// Watches the open connections of one port for machines that have vanished.
 #[derive(Default)]
 pub struct Watch {
     open: Mutex<BTreeMap<SocketAddresses, WatchedSocket>>,
@@ -76,9 +76,9 @@ impl Drop for Entry {
 }
 
 impl WatchedSocket {
-    /// Notes that the last `count` packets are unanswered, and returns whether the machine has vanished.
+    /// Records that the last `count` packets are unanswered, and returns whether the peer's machine has vanished.
     fn has_vanished(&mut self, count: u32, now: Instant) -> bool {
-        // A lower count shows that an answer has come in between.
+        // Forget the earlier observation if the count has dropped, because an answer must have arrived in between.
         let earlier = self.unanswered.filter(|_| self.last_count <= count);
         let (since, first_count) = earlier.unwrap_or((now, count));
         (self.unanswered, self.last_count) = ((count > 0).then_some((since, first_count)), count);
@@ -99,7 +99,8 @@ impl Watch {
         }
     }
 
-    /// Gives up on `peer` within seconds if its machine does not answer, because waiting for it does harm.
+    /// Marks `peer` as suspected, so that its connection is closed within seconds if its machine does not answer. For
+    /// use when waiting for that peer does harm.
     pub fn suspect(&self, peer: SocketAddr) {
         self.edit(peer, |watched| {
             if !watched.is_shared {
@@ -109,8 +110,8 @@ impl Watch {
         });
     }
 
-    /// Notes that the connection of `peer` carries many clients. Such a connection is never suspected. Otherwise one of its
-    /// clients would almost always make it suspect, and a short network fault would disconnect them all.
+    /// Marks the connection of `peer` as shared by many clients. A shared connection is never suspected. Otherwise one
+    /// of its clients would almost always make it suspect, and a short network fault would disconnect them all.
     pub fn note_shared(&self, peer: SocketAddr) {
         self.edit(peer, |watched| watched.is_shared = true);
     }
@@ -123,7 +124,7 @@ impl Watch {
         }
     }
 
-    /// Looks at the connections regularly. Never returns.
+    /// Checks the connections at regular intervals. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut has_suspects, mut has_warned) = (false, false);
         // The kernel's counters and the time of the last check. Only set if that check was expensive and found nothing.
@@ -225,7 +226,7 @@ fn parse(line: &str) -> Option<(SocketAddresses, u32)> {
     (count > 0).then(|| Some(((address(peer)?, address(local)?), count)))?
 }
 
-/// The kernel prints an address as 32-bit words in the machine's byte order.
+/// Parses an address from the socket table. The kernel prints an address as 32-bit words in the machine's byte order.
 fn address(text: &str) -> Option<SocketAddr> {
     let (words, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
@@ -279,7 +280,8 @@ mod tests {
         assert_eq!(sum_of_timeouts("TcpExt: TCPTimeouts\nTcpExt: 20\n"), None);
     }
 
-    /// Returns the number of the first look that ends a connection with these counts.
+    /// Feeds these counts of unanswered packets to successive checks, and returns the number of the first check that
+    /// ends the connection.
     fn ended_at(counts: &[u32]) -> Option<u32> {
         let (mut watched, start) = (WatchedSocket::default(), Instant::now());
         let mut looks = (0..).zip(counts);

@@ -24,7 +24,8 @@ use crate::log::shortened;
 
 /// The log target of audit lines.
 pub const TARGET: &str = crate::log::AUDIT_TARGET;
-/// The start of every log filter. Only a filter that names the target turns audit lines off.
+/// The directive with which every log filter starts. It keeps audit lines on, unless the user's filter names the audit
+/// target itself.
 pub const FILTER: &str = "audit=info";
 /// The time between two calls of [`Audit::end_period`].
 pub const PERIOD: Duration = Duration::from_mins(1);
@@ -32,7 +33,7 @@ pub const PERIOD: Duration = Duration::from_mins(1);
 const REFUSALS_PER_CLIENT: u64 = 20;
 /// Maximum number of clients whose refusals are counted separately in a period. Further clients share one count.
 const MAX_CLIENTS: usize = 32;
-/// Subjects that start like this name only a stream or a consumer.
+/// The prefixes of the NATS subjects that may be logged, because such subjects name only a stream or a consumer.
 const SHOWN_SUBJECTS: [&str; 4] = [
     "$JS.API.STREAM.",
     "$JS.API.CONSUMER.DELETE.",
@@ -46,12 +47,12 @@ const SECRET_NAMES: &str = "filter_subject filter_subjects find headers key keys
 /// Who has sent a request, and from where.
 #[derive(Clone, Debug, Default)]
 pub struct Actor {
-    /// The user of a node.
+    /// The user name with which the client has logged in at a node.
     pub user: Option<String>,
     /// The role at the gateway.
     pub role: Option<&'static str>,
     pub from: Option<SocketAddr>,
-    /// The client's address as a proxy names it. Nothing checks this text.
+    /// The client's address as a proxy reports it. This text is not verified.
     pub forwarded_for: Option<String>,
 }
 
@@ -70,7 +71,7 @@ struct Refusals {
 }
 
 impl Refusals {
-    /// Counts a refusal. Returns whether it gets a line.
+    /// Counts a refusal. Returns whether the refusal should be logged.
     fn admit(&mut self, actor: &Actor) -> bool {
         let client = (actor.user.clone(), actor.role, actor.from.map(|from| from.ip()));
         if self.by_client.len() == MAX_CLIENTS && !self.by_client.contains_key(&client) {
@@ -140,7 +141,7 @@ impl Outcome {
     }
 }
 
-/// The line of a request in progress. Without a call of [`Self::end`], its outcome is unknown.
+/// The audit line of a request in progress. If [`Self::end`] is never called, the outcome is logged as unknown.
 #[derive(Debug)]
 pub struct Entry {
     audit: Arc<Audit>,
@@ -158,7 +159,7 @@ impl Entry {
         self.details = (!details.is_empty()).then(|| shortened(details));
     }
 
-    /// Notes that the request changes nothing lasting. It then gets a line only if it is refused.
+    /// Marks the request as one that changes nothing permanent. It is then logged only if it is refused.
     pub fn mark_routine(&mut self) {
         self.is_routine = true;
     }
@@ -217,11 +218,12 @@ pub fn listed<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> Str
 
 /// Returns whether a value, or any value nested in it, must be left out of the audit log.
 fn is_secret(name: &str, value: &Value) -> bool {
-    // A form names an inner value as `outer[inner]`.
+    // Check each part of the name, because an HTML form names a nested value as `outer[inner]`.
     let is_named = |part| SECRET_NAMES.split(' ').any(|secret| secret == part);
     match value {
         _ if name.split(['[', ']']).any(is_named) => true,
-        // If `kind` does not name a kind of fault, it contains the text of a job's error.
+        // Treat `kind` as secret unless it names a kind of fault, because it otherwise contains the text of a job's
+        // error.
         _ if name == "kind" => FaultKind::deserialize(value).is_err(),
         Value::Object(inner) => inner.iter().any(|(name, value)| is_secret(name, value)),
         Value::Array(items) => items.iter().any(|item| is_secret(name, item)),

@@ -19,8 +19,8 @@ const SAME_TIME_NS: i64 = MS;
 pub(super) enum Phase {
     /// The node has no clock model, because it has just started or has left its clock model.
     Waiting {
-        /// The monotonic time since which a majority of wall clocks has agreed. The time before this node's old
-        /// promises have expired does not count.
+        /// The monotonic time since which a majority of wall clocks has agreed. Time counts only once peers can no
+        /// longer rely on this node's old clock model.
         agreed_ns: Option<i64>,
     },
     /// The node uses a clock model, and peers may rely on it.
@@ -202,7 +202,8 @@ impl ClockSync {
         let leave_reason = self
             .reason_to_leave(&model, wall_lead_ns, now.mono_ns)
             .map(|new| {
-                // `Ahead` may last for hours, so it does not count as a part of the delay for another reason.
+                // Restart the delay when the reason changes to or from `Ahead`. That reason may last for hours, which
+                // must not count towards the delay for another reason.
                 let before = leave_reason.filter(|(old, _)| old.is_ahead() == new.is_ahead());
                 (new, before.map_or(now.mono_ns, |(_, since_ns)| since_ns))
             });

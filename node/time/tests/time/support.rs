@@ -250,7 +250,8 @@ impl World {
                 let now = self.now_of(to);
                 let mut answer = self.nodes[to].clock_sync.answers(now.mono_ns, &now);
                 if self.nodes[to].is_older || self.nodes[from].is_older {
-                    // An older release neither says nor understands that cluster time should go back.
+                    // Simulate an older release, which neither announces nor understands that cluster time should go
+                    // back.
                     answer.may_found &= answer.course.is_none();
                 }
                 if let Some(delay_ns) = self.delay().filter(|_| !self.cut[to][from]) {

@@ -47,7 +47,7 @@ impl Line {
             .expect("all keys are strings")
             .chars()
         {
-            // JSON allows the control characters from U+007F on, but a terminal would execute them.
+            // Escape the control characters from U+007F on, too. JSON allows them, but a terminal would execute them.
             if wiber_protocol::text::controls_terminal(c) {
                 let _ = write!(out, "\\u{:04x}", u32::from(c));
             } else {

@@ -9,7 +9,8 @@ use wiber_protocol::status::DurationSum;
 
 use super::Page;
 
-/// The inclusive upper bounds of the buckets, from a flush of a fast disk to twice the timeout of a publish.
+/// The inclusive upper bounds of the buckets. They range from the duration of a flush on a fast disk to twice the
+/// timeout of a publish.
 const BOUNDS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
@@ -18,7 +19,7 @@ const BOUNDS_US: [u64; 16] = [
 /// The distribution of a duration since the process started.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// The number of durations in each bucket alone. The last bucket has no upper bound.
+    /// The number of durations in each bucket, not cumulative. The last bucket has no upper bound.
     counts: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }

@@ -1,8 +1,9 @@
 //! Measures how close this process is to running out of memory.
 //!
-//! The machine, the process's control group and its parent groups can each limit memory. The limit with the least room left
-//! counts. Its usage includes the other processes under that limit. The usage excludes the page cache, which the log fills
-//! and the kernel can reclaim. See `proc(5)`, and the kernel's `cgroup-v2.rst` and `cgroup-v1/memory.rst`.
+//! The machine, the process's control group and its parent groups can each limit memory. The limit with the least free
+//! memory is reported. Its usage includes the other processes under that limit. The usage excludes the page cache,
+//! which the log fills and the kernel can reclaim. See `proc(5)`, and the kernel's `cgroup-v2.rst` and
+//! `cgroup-v1/memory.rst`.
 
 use std::{
     fs,
@@ -85,7 +86,7 @@ fn folders(read: Read<'_>) -> Vec<PathBuf> {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
             (is_v2 && controllers.is_empty() || !is_v2 && has_memory(controllers)).then_some(path)
         })?;
-        // A container may have only its own part of the hierarchy.
+        // Make the path relative to the mount's root, because a container may see only its own part of the hierarchy.
         let mut fields = mount.split(' ').skip(3);
         let (root, point) = (fields.next()?, Path::new(fields.next()?));
         let below = Path::new(path).strip_prefix(root).ok()?;
@@ -94,12 +95,13 @@ fn folders(read: Read<'_>) -> Vec<PathBuf> {
     mounts.lines().filter_map(of_mount).flatten().collect()
 }
 
-/// Returns `None` for a group of version 2 without a limit. Version 1 has a huge limit instead.
+/// Returns the memory limit and usage of a control group. Returns `None` for a cgroup v2 without a limit. A cgroup v1
+/// reports a huge limit instead.
 fn of_group(read: Read<'_>, folder: &Path) -> Option<Memory> {
     let number = |file: &str| read(&folder.join(file)).trim().parse::<u64>().ok();
     let stat = read(&folder.join("memory.stat"));
     let (limit_bytes, charged, cache) = match number("memory.current") {
-        // Above `memory.high`, the kernel slows the process down until it is of no use.
+        // Treat `memory.high` as a limit too, because above it the kernel throttles the process until it is unusable.
         Some(charged) => (
             ["memory.max", "memory.high"]
                 .into_iter()

@@ -8,7 +8,8 @@ use crate::support::{LOOPBACK, Machine, Net, World};
 const HOUR_NS: i64 = 3_600 * SECOND;
 /// Maximum time from the correction of a majority of clocks until all nodes have the right cluster time.
 const FOLLOWS_WITHIN_NS: i64 = 4 * SECOND;
-/// The same if a node is missing. Then the others wait for its clock before they start a new cluster time.
+/// Like `FOLLOWS_WITHIN_NS`, if a node is missing. The other nodes then wait for its clock before they start a new
+/// cluster time.
 const FOLLOWS_WITHOUT_ONE_WITHIN_NS: i64 = 5 * SECOND;
 
 /// Starts a synchronised cluster of three nodes whose clocks are all ahead by about `ahead_ns`.
@@ -156,7 +157,8 @@ fn during_an_upgrade_cluster_time_goes_back_as_soon_as_a_majority_of_nodes_can_d
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) })]
 
-    /// The checks of [`World::run`] hold throughout: the error bounds, and no way back while a node is synchronised.
+    /// The checks of [`World::run`] must pass throughout: the error bounds hold, and cluster time never goes back while
+    /// a node is synchronised.
     #[test]
     fn cluster_time_follows_any_correction_over_a_bad_network(
         seed in any::<u64>(),
