@@ -24,7 +24,7 @@ use crate::{
     time::{self, UdpProbes},
 };
 
-/// What the ports of a node need.
+/// The settings and resources that the ports of a node need.
 pub(crate) struct PortContext {
     pub ports: Ports,
     pub settings: Settings,
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
     let port = nats::Port::start(broker.nats_node(), nats, ended.clone());
     let hub = port.hub.clone();
-    // The ports for clients share one limit, and so do the two HTTP ports.
+    // Divide the connection limit among the client ports. The two HTTP ports share a limit in the same way.
     let listeners = [
         (ports.nats, nats::Transport::Tcp),
         (ports.nats_websocket, nats::Transport::WebSocket),

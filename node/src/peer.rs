@@ -17,7 +17,8 @@ use wiber_protocol::ids::RaftId;
 
 use crate::security::Gate;
 
-/// Serves a member's side connection until it ends, and returns the reason.
+/// Serves an extra connection that a member has opened for NATS messages, until it ends. Returns the reason for the
+/// end.
 pub(crate) type SideConnectionHandler =
     Arc<dyn Fn(RaftId, Connection) -> BoxFuture<'static, String> + Send + Sync>;
 

@@ -51,7 +51,7 @@ pub fn main(commit: &'static str) -> ExitCode {
     run(&args, commit).unwrap_or_else(cli::start_error)
 }
 
-/// Fails if the node does not start.
+/// Runs the node until it stops. Returns an error if the node does not start.
 fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     let open_files = open_files::raise_limit();
     let (file, own) = cli::read_config(args)?;
@@ -221,7 +221,7 @@ fn prepare(
     Ok((start, serving, folder, console))
 }
 
-/// Locks the data folder. Also returns where `--rebuild` has put the old one.
+/// Locks the data folder. If `--rebuild` has moved the old folder aside, also returns that folder's new path.
 fn open_folder(
     args: &Args,
     spec: &NodeSpec,
@@ -260,8 +260,9 @@ fn open_folder(
     Ok((folder, aside))
 }
 
-/// Fails if the folder's cluster was founded from empty folders, and is not the one that `cluster_id` names. A restored
-/// cluster has a new id, too, so its nodes only warn.
+/// Fails if the data folder belongs to another cluster than the one that `cluster_id` names. This applies only to a
+/// cluster that was founded from empty folders. A restored cluster always has a new id, so its nodes only log a
+/// warning.
 fn check_cluster(file: &ConfigFile, identity: &Identity, folder: &DataDir) -> anyhow::Result<()> {
     let founding = identity
         .founding

@@ -101,7 +101,7 @@ impl Reloader {
             file.tls.is_some() == applied.tls.is_some(),
             "{name}: to add or remove `tls`, restart the node"
         );
-        // A truncated file must not turn off the node's access control.
+        // Refuse a file that no longer has `users`, so that a truncated file cannot turn off the node's access control.
         ensure!(
             file.users.is_some() || applied.users.is_none(),
             "{name} has no `users`; to let everybody in, restart the node"

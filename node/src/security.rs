@@ -35,11 +35,12 @@ const MIN_TIME_KEY_BYTES: usize = 32;
 /// one.
 const FORMER_KEY_TIME: Duration = Duration::from_mins(10);
 
-/// The current [`Rules`] of a node's ports. Clones share them. The default demands nothing.
+/// The current [`Rules`] of a node's ports. Clones share the rules. The default value requires no login and no TLS.
 #[derive(Clone, Default)]
 pub(crate) struct Access {
     rules: watch::Sender<Arc<Rules>>,
-    /// Neither nodes nor gateways use the NATS ports.
+    /// Whether this handle is for a NATS port. Neither nodes nor gateways use those ports, so the exceptions for them
+    /// do not apply.
     is_nats: bool,
 }
 
@@ -97,7 +98,7 @@ impl Access {
         while !is_reached() && rules.changed().await.is_ok() {}
     }
 
-    /// Waits until a node that has shown these certificates would be refused.
+    /// Waits until the rules change so that a node with the certificates `chain` would be refused.
     pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
         self.await_rules(|| {
             let rules = self.rules();
@@ -114,20 +115,21 @@ impl Access {
         self.rules.borrow().clone()
     }
 
-    /// `None` without `tls:`. That does not change while the node runs.
+    /// Returns the node's TLS settings, or `None` if `cluster.yaml` has no `tls:`. Whether there are any does not
+    /// change while the node runs.
     pub(crate) fn security(&self) -> Option<Arc<Security>> {
         self.rules.borrow().security.clone()
     }
 }
 
-/// What the ports demand of their clients.
+/// The requirements that the ports put on their clients: TLS and logins.
 #[derive(Default)]
 struct Rules {
     security: Option<Arc<Security>>,
     /// `None` if every client that may connect has all rights.
     users: Option<users::Users>,
-    /// With users but without TLS, there are no certificates to distinguish nodes and gateways from other clients. So
-    /// connections from this machine and from the listed hosts need no password.
+    /// The hosts whose connections need no password, like those from this machine. Used with `users` but without TLS,
+    /// because there are then no certificates to distinguish nodes and gateways from other clients.
     machines: Vec<String>,
     /// The user of a NATS client that sends no login.
     guest: Option<Arc<users::Account>>,
@@ -162,7 +164,7 @@ impl Rules {
     }
 }
 
-/// The certificate and the switches of a node with `tls:`.
+/// The certificate, time key and TLS options of a node with `tls:`.
 pub(crate) struct Security {
     tls: NodeTls,
     is_optional: bool,
@@ -204,7 +206,7 @@ impl Security {
             "{}: expected at least {MIN_TIME_KEY_BYTES} random bytes, the same on all nodes",
             time_key.display()
         );
-        // An editor may have added a line end.
+        // Trim the secret, because an editor may have added a line end.
         let time_key = blake3::derive_key("wiber time probes 1", secret.trim_ascii());
         let former_time_key = before.and_then(|before| {
             if before.time_key == time_key {

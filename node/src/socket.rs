@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(crate) const READ_BYTES: usize = 64 << 10;
 
 /// After receiving this many bytes in a row, a connection lets other tasks run. So its first messages are replicated
-/// while it reads the next ones. Smaller turns are slower, because every batch has a fixed cost.
+/// while it reads the next ones. Yielding more often is slower, because every batch has a fixed cost.
 pub(crate) const TURN_BYTES: usize = 512 << 10;
 
 /// Minimum size of the read buffer, in bytes. It is small because there may be many idle connections.
@@ -19,7 +19,8 @@ pub(crate) const IDLE_READ_BYTES: usize = 512;
 /// quarter of it.
 const READ_STEP: usize = 4;
 
-/// Timeout for a client to send the rest of a large line, body or batch. It starts with the permit.
+/// Timeout for a client to send the rest of a large line, body or batch. The timeout starts when the connection gets
+/// its memory permit.
 pub(crate) const LARGE_INPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The byte streams from a client and to a client.

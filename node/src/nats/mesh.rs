@@ -1,9 +1,9 @@
 //! Carries NATS messages between the nodes.
 //!
-//! A node with a NATS port or with streams opens one more connection to the node-to-node port of every other member, so that a burst of
-//! messages delays no heartbeat. It sends its subscriptions and its messages there in the form of a client
-//! ([`super::op`]), cut into frames anywhere. Both travel in order, so a responder's node knows the subscription to the
-//! reply before it gets the request.
+//! A node with a NATS port or with streams opens an extra connection to the node-to-node port of every other member, so
+//! that a burst of messages delays no heartbeat. On this connection, the node sends its subscriptions and its messages
+//! as a NATS client would ([`super::op`]). The byte stream is split into frames at arbitrary points. Subscriptions and
+//! messages travel in order, so a responder's node knows the subscription to the reply before it gets the request.
 //!
 //! Both ends send an empty frame when they have nothing else to send, and close a connection that stays silent.
 
@@ -34,7 +34,7 @@ use super::{
 
 /// The pause before the next attempt to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The number of empty frames that an idle end sends within [`wiber_broker::Timings::silence`].
+/// How many empty frames an idle side of the connection sends as keepalives within [`wiber_broker::Timings::silence`].
 const BEATS: u32 = 3;
 /// The first frame that an accepting node sends if it supports `TO`, `WEIGHT` and `NODE`. A node of an earlier release sends
 /// an empty first frame.
@@ -66,7 +66,8 @@ pub(crate) async fn connect_all(hub: Arc<Hub>, node: NatsNode) {
     }
 }
 
-/// Closes an outbox and counts its messages as dropped when its connection ends, also if the task is dropped.
+/// A guard that closes an outbox when its connection ends, even if the task is cancelled. The messages left in the
+/// outbox are counted as dropped.
 struct Closing<'a>(Arc<Outbox>, &'a Hub);
 
 impl Drop for Closing<'_> {
@@ -75,7 +76,8 @@ impl Drop for Closing<'_> {
     }
 }
 
-/// Sends to one member until the connection ends. Does nothing unless the member is reachable and knows these frames.
+/// Sends this node's NATS traffic to one member until the connection ends. Does nothing if the member is unreachable or
+/// does not support this kind of connection.
 async fn connect(hub: &Hub, node: &NatsNode, id: RaftId, member: &Member) -> anyhow::Result<()> {
     let Some(Connection {
         mut frames_in,
@@ -86,7 +88,7 @@ async fn connect(hub: &Hub, node: &NatsNode, id: RaftId, member: &Member) -> any
         return Ok(());
     };
     let silence = node.timings().silence;
-    // The first answer says that the member has accepted the connection.
+    // Wait for the member's first frame, which shows that it has accepted the connection.
     let first = next_frame(&mut frames_in, silence).await?;
     let max_body_bytes = match () {
         () if first.starts_with(TAKES_LARGE) => op::MAX_NODE_BODY_BYTES,
@@ -173,7 +175,8 @@ async fn receive(
     }
 }
 
-/// The receivers of the next message.
+/// The routing information that another node has sent ahead of its next message: the target subject and the queue
+/// groups.
 #[derive(Default)]
 struct Envelope {
     to: Option<String>,

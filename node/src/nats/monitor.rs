@@ -19,19 +19,19 @@ use wiber_broker::{Report, jetstream::times::time_text, platform::runtime};
 
 use super::{Port, Transport, jetstream::Details};
 
-/// Maximum number of connections on a page of `/connz`, and of the listed subjects of each.
+/// Maximum number of connections on a page of `/connz`. Also the maximum number of subjects listed for each connection.
 const PAGE: usize = 1_024;
 
 struct Monitor {
     port: Arc<Port>,
     start_us: i64,
     max_connections: usize,
-    /// `/jsz` can be large, so one is made at a time.
+    /// Allows only one `/jsz` document to be built at a time, because the document can be large.
     turn: Semaphore,
 }
 
 type Shared = State<Arc<Monitor>>;
-/// A request has this only if its user has the right `monitor`.
+/// The access to the node's reports. A request carries this extension only if its user has the right `monitor`.
 type Allowed = Extension<Report>;
 type Options = Query<BTreeMap<String, String>>;
 
@@ -89,7 +89,7 @@ impl Monitor {
         )
     }
 
-    /// Returns the fields for something that began at `start_us`.
+    /// Returns the JSON fields that describe the age of something that began at `start_us`.
     fn age(&self, start_us: i64) -> Value {
         let seconds = (self.port.node.session.now_us() - start_us).max(0) / 1_000_000;
         let parts = [
@@ -106,8 +106,11 @@ impl Monitor {
     }
 }
 
-/// Helm's probes ask with `js-enabled-only` whether the process lives, with `js-server-only` whether it takes clients, and
-/// without an option whether it can store messages.
+/// Answers the health probes of the NATS Helm chart. The query option selects the check:
+///
+/// - `js-enabled-only`: whether the process is alive.
+/// - `js-server-only`: whether the node accepts clients.
+/// - no option: whether the node can store messages.
 async fn healthz(State(monitor): Shared, options: Options) -> Response {
     let port = &monitor.port;
     let fault = if is_set(&options, "js-enabled-only") || is_set(&options, "js-enabled") {

@@ -5,7 +5,7 @@ pub(super) use wiber_broker::streams::Message;
 /// Maximum length of a client's control line without its line end, in bytes.
 pub(super) const MAX_LINE_BYTES: usize = 4_096;
 
-/// Maximum size of a message between nodes. A stored message can gain headers.
+/// Maximum size of a message between nodes. It exceeds the clients' limit, because a stored message can gain headers.
 pub(super) const MAX_NODE_BODY_BYTES: usize = 2 * wiber_protocol::record::LARGEST_BODY_BYTES;
 
 /// An operation that a client or another node has sent.
@@ -29,9 +29,10 @@ pub(super) enum Op<'a> {
     Pub(Message<'a>),
     /// Between nodes only: the receiver delivers the next message to one member of this queue group.
     Queue(&'a str),
-    /// Between nodes only: the next message is for the subscribers of this subject instead of its own.
+    /// Between nodes only: deliver the next message to the subscribers of this subject, instead of those of the
+    /// message's own subject.
     To(&'a str),
-    /// Between nodes only: the subscription of a queue group stands for this many members.
+    /// Between nodes only: the number of members that the sending node's subscription to a queue group represents.
     Weight {
         sid: &'a str,
         members: usize,
@@ -40,7 +41,8 @@ pub(super) enum Op<'a> {
     Node(&'a str),
 }
 
-/// An error that ends the connection. Clients compare the texts with those of `nats-server`.
+/// A protocol error that ends the connection. The texts must match those of `nats-server`, because clients compare
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Violation {
     #[error("Unknown Protocol Operation")]
@@ -203,7 +205,7 @@ mod tests {
         assert_eq!(whole("UNSUB 7 3\r\n"), Ok(Op::Unsub { sid: "7", max: 3 }));
         assert_eq!(whole("connect {\"a\": 1}\r\n"), Ok(Op::Connect("{\"a\": 1}")));
         assert_eq!(whole("CONNECT{}\r\n"), Ok(Op::Connect("{}")));
-        // nats.js sends `HPUB` without headers.
+        // An `HPUB` with no headers must be accepted, because nats.js sends it.
         assert_eq!(whole("HPUB a r 0 1\r\nx\r\n"), whole("PUB a r 1\nx\n"));
     }
 

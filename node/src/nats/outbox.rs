@@ -20,7 +20,7 @@ const LINE_BYTES: usize = 32;
 /// A body of at least this size is copied only once, and all outboxes share the copy.
 const SHARED_BODY_BYTES: usize = 16 << 10;
 
-/// Counts the chunks of all outboxes towards the node's budget.
+/// Charges the chunks of all outboxes to the node's memory budget for output.
 #[derive(Clone)]
 pub(super) struct Memory(pub Arc<OutputBudget>);
 
@@ -64,12 +64,12 @@ struct Queue {
     chunks: VecDeque<(Bytes, u64)>,
     /// The total size of `chunks`.
     bytes: usize,
-    /// Since when the first chunk has waited without progress. `None` if there are no chunks.
+    /// The time since which the first chunk has been waiting without progress. `None` if there are no chunks.
     since: Option<Instant>,
-    /// The bytes after the last chunk.
+    /// The newest bytes, which are still being collected into the next chunk.
     open: Vec<u8>,
     open_messages: u64,
-    /// The number of messages that waited when the outbox was closed.
+    /// The number of messages that were dropped because they were still waiting when the outbox was closed.
     lost: u64,
     is_closed: bool,
 }
@@ -121,7 +121,8 @@ impl Outbox {
         self.change(|queue| queue.open.extend_from_slice(text.as_bytes()));
     }
 
-    /// Adds a message, see [`write_line`]. `shared` is a copy that ends with the message's body.
+    /// Adds a message, see [`write_line`]. If `shared` is given, it is a buffer that ends with the message's body, and
+    /// the outbox references it instead of copying the body.
     pub(super) fn push_message(&self, message: &Message<'_>, sid: Option<&str>, shared: Option<&Bytes>) {
         self.change(|queue| {
             queue
@@ -154,7 +155,8 @@ impl Outbox {
         }
     }
 
-    /// Takes the oldest bytes, if any wait. They are a copy, so that closing the outbox frees its counted memory at once.
+    /// Removes and returns the oldest waiting bytes, if there are any. The result is a copy, so that closing the outbox
+    /// frees all its counted memory at once.
     pub(super) fn take(&self) -> Option<Bytes> {
         let mut queue = self.queue.lock();
         let Some((chunk, _)) = queue.chunks.front_mut() else {
@@ -178,8 +180,8 @@ impl Outbox {
         }
     }
 
-    /// Drops the waiting bytes and all later ones. The connection's task must then end. Returns the number of dropped
-    /// messages, also on later calls.
+    /// Closes the outbox: drops the waiting bytes, and any that are added later. The connection's task must then end.
+    /// Returns the number of dropped messages; repeated calls return it again.
     pub(super) fn close(&self) -> u64 {
         self.closed.cancel();
         let mut queue = self.queue.lock();

@@ -52,7 +52,7 @@ impl Pipes {
     pub fn serve(self: Arc<Self>, input: Input, mut output: Output) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (port, address) = (&self.port, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-            // A client that has left before the greeting needs nothing more.
+            // Just return if the greeting fails: the client has left or was refused.
             let Ok(Some(greeted)) = port
                 .greet(&mut output, address, &PortRequirements::default(), Transport::Tcp)
                 .await

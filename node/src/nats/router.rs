@@ -31,11 +31,12 @@ use super::outbox::{Memory, Outbox};
 /// and ids. Further subscriptions are refused.
 const MAX_SUBSCRIPTIONS: usize = 100_000;
 const MAX_SUBSCRIPTION_BYTES: usize = 16 << 20;
-/// A client with a larger backlog is disconnected as a slow consumer.
+/// Maximum number of bytes that may wait to be sent to a client. Above this, the client is disconnected as a slow
+/// consumer.
 pub(super) const MAX_CLIENT_BACKLOG: usize = 64 << 20;
 
-/// After this much work, a connection lets other tasks run: the subscribers' writers, and the node's heartbeats. Each
-/// copy of a message counts with its size and [`COPY_WORK_BYTES`].
+/// After this much work, measured in bytes, a connection yields so that the subscribers' writers and the node's
+/// heartbeats can run. Each copy of a message counts as its size plus [`COPY_WORK_BYTES`].
 const TURN_WORK_BYTES: usize = 2 << 20;
 const COPY_WORK_BYTES: usize = 256;
 
@@ -43,7 +44,7 @@ const COPY_WORK_BYTES: usize = 256;
 /// keep a pull open.
 pub(super) const OBSERVER: &str = "$OBSERVER.";
 
-/// Identifies the connection of a client, or one on which another node sends.
+/// Identifies a connection: either a client's, or an incoming connection from another node.
 pub(super) type ConnectionId = u64;
 /// Identifies a subscription: its connection, and the id that the subscriber chose.
 type Key = (ConnectionId, Arc<str>);
@@ -116,13 +117,13 @@ impl Subscription {
 #[derive(Default)]
 struct Subscribers {
     clients: BTreeSet<Key>,
-    /// The subscriptions of other nodes, each with the number of its members.
+    /// The subscriptions of other nodes, each with the number of clients on that node that it represents.
     nodes: BTreeMap<Key, usize>,
-    /// The id under which the other nodes know of `clients`.
+    /// The subscription id under which this node has announced the subscriptions in `clients` to the other nodes.
     announced: u64,
 }
 
-/// This node has too many subscriptions.
+/// The error when this node has reached its limit of subscriptions.
 pub(super) struct TooMany;
 
 pub(super) struct Router {
@@ -132,14 +133,16 @@ pub(super) struct Router {
     links: Links,
     /// The watchers to notify when a client unsubscribes from a subject.
     watches: BTreeMap<Watch, Arc<Notify>>,
-    /// The other nodes that deliver for a push consumer in place of this one, if they have a subscriber, too.
+    /// The other nodes that take precedence over this node in delivering for a push consumer. If one of them also has a
+    /// subscriber, that node delivers.
     pub seniors: BTreeSet<RaftId>,
     pub is_leader: bool,
-    /// The subjects of the streams.
+    /// The subjects that streams store.
     pub stored: PatternMap<()>,
-    /// The node's own messages to the subjects in `stored`. Each message is preceded by an [`super::op::Op::To`].
+    /// The queue of messages that this node itself sends to the subjects in `stored`. Each message is preceded by an
+    /// [`super::op::Op::To`].
     pub sink: Arc<Outbox>,
-    /// The traffic of the clients that have left, and their number.
+    /// `(total traffic, number)` of the clients that have disconnected.
     past: (Traffic, u64),
     /// The number and the total size of the clients' subscriptions.
     subscribed: (usize, usize),
@@ -260,7 +263,7 @@ impl Router {
     /// Adds a subscription of another node, which has checked the rights of its clients.
     pub(super) fn subscribe_node(&mut self, id: ConnectionId, pattern: Pattern, queue: &str, sid: &str) {
         if let Some(RemoteEnd::Node(_)) = self.connections.get(&id).map(|known| &known.party) {
-            // The limit on subscriptions applies only to clients.
+            // Ignore the result. Adding cannot fail here, because the limit on subscriptions applies only to clients.
             _ = self.add_subscription(id, pattern, queue, sid);
         }
     }

@@ -77,7 +77,7 @@ impl Port {
         let (pings, pinged) = watch::channel(Vec::new());
         let is_violated = &AtomicBool::new(false);
         let receiving = async move {
-            // Like the end of the input, an error ends the session.
+            // Read until the input ends or fails. Either case ends the session.
             let ended = unframe(input, received, &mut to_session, &pings).await;
             is_violated.store(
                 ended.is_err_and(|error| error.kind() == io::ErrorKind::InvalidData),
@@ -159,8 +159,10 @@ fn answer(request: Option<&Request>, origins: &[String], host_names: &[String]) 
     Ok(text)
 }
 
-/// Some programs send the address of this port as their origin. A web page can have that origin only by pointing its own
-/// host name at this node (DNS rebinding).
+/// Returns whether a WebSocket request with this `origin` is accepted.
+///
+/// Some programs send this port's own address as their origin. That origin is accepted only if its host name is known
+/// to be this node's, because a web page could get it by pointing its own host name at this node (DNS rebinding).
 fn is_allowed(origin: &str, host: &str, origins: &[String], host_names: &[String]) -> bool {
     let name = host
         .rsplit_once(':')

@@ -1,4 +1,4 @@
-//! Lets the admin port look into the ports for clients.
+//! Gives the admin port access to the state of the client ports.
 
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ const RESERVED: usize = 160;
 const MAX_CLIENTS: usize = 16_384;
 /// If fewer clients than this can connect, the node logs a warning at its start.
 const FEW_CLIENTS: usize = 4_096;
-/// Normally each peer has one connection, or two with a NATS port.
+/// Maximum number of connections from other nodes. Normally each peer has one connection, or two if it has a NATS port.
 const MAX_PEERS: usize = 64;
 const MAX_ADMIN: usize = 128;
 const MAX_TIME: usize = 64;

@@ -156,7 +156,7 @@ pub(crate) enum StartError {
 /// usage error, which is printed in one line.
 pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
     let command = Args::command().version(wiber_protocol::version_line(commit));
-    // For `./dev package`.
+    // A hidden option with which `./dev package` generates the man pages.
     if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
         let written = clap_mangen::generate_to(command, ".");
         return Err(written.map_or_else(start_error, |()| ExitCode::SUCCESS));
@@ -189,10 +189,10 @@ pub(crate) fn start_error(reason: impl Display) -> ExitCode {
     ExitCode::from(REFUSED)
 }
 
-/// Prints one line to stderr, while the node has no log.
+/// Prints one line to stderr. Used before logging is set up.
 pub(super) fn say(text: impl Display) {
     let line = format!("wiber-node: {}\n", one_line(&text.to_string()));
-    // If stderr is closed, there is no other place for the line.
+    // Ignore an error: if stderr is closed, there is no other place to print the line.
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
 

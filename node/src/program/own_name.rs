@@ -5,7 +5,8 @@ use std::{net::TcpListener, time::Duration};
 use tokio::time::{Instant, sleep};
 use wiber_net::{listening, names};
 
-/// After this time, the node tries to listen anyhow, and reports why it cannot.
+/// Maximum wait for the host name to resolve. After this time, the node tries to listen anyway, and reports the error
+/// if that fails.
 const MAX_WAIT: Duration = Duration::from_mins(2);
 
 pub(super) async fn wait(host: &str) {

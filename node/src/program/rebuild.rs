@@ -1,7 +1,8 @@
-//! `--rebuild`: checks that the cluster can do without the data that the node gives up.
+//! `--rebuild`: checks that the cluster can do without the data that the node discards.
 //!
-//! The node joins again as a new member, and a majority of the current voters must admit it. The data that it gives up is
-//! one of these voters. So if two of three nodes were rebuilt at the same time, neither could join.
+//! The node joins again as a new member, and a majority of the current voters must admit it. The node's old identity is
+//! one of these voters, and can no longer vote. So if two of three nodes were rebuilt at the same time, neither could
+//! join.
 
 use std::{
     collections::BTreeSet,
@@ -19,9 +20,9 @@ use wiber_protocol::{
     status::{MemberList, NodeStatus},
 };
 
-/// How long the other nodes may need to start.
+/// How long to wait for the other nodes, which may still be starting.
 const MAX_WAIT: Duration = Duration::from_secs(5);
-/// The pause between two questions to the other nodes.
+/// The pause between two status requests to the other nodes.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Fails if the cluster needs the data folder of the node `own`, which is in `data_root`. Waits a moment for nodes that
@@ -130,7 +131,7 @@ mod tests {
         refuse_needed("n1", RaftId(1), &running).map_err(|error| error.to_string())
     }
 
-    /// Regression: when all nodes started at once, two of three gave up their data.
+    /// When all nodes start at once, two of three must not both discard their data.
     #[test]
     fn a_node_that_is_still_starting_allows_no_rebuild() {
         let starting = NodeStatus {
@@ -149,7 +150,7 @@ mod tests {
     fn a_node_is_rebuilt_only_if_the_others_are_a_majority() {
         assert_eq!(rebuild(&[1, 2, 3], &[2, 3]), Ok(()));
         assert_eq!(rebuild(&[1, 2, 3, 4, 5], &[2, 3, 4]), Ok(()));
-        // n1 was removed, or its cluster does not run.
+        // A rebuild is also allowed if n1 was removed from the cluster, or if no node of its cluster runs.
         assert_eq!(rebuild(&[2, 3], &[2]), Ok(()));
         assert_eq!(rebuild(&[1, 2, 3], &[]), Ok(()));
         // n3 runs with new data and has no vote yet.

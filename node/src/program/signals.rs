@@ -10,7 +10,8 @@ use crate::nats;
 
 /// After SIGUSR2, NATS clients have this long to move to another node.
 const DRAIN_TIME: Duration = Duration::from_secs(10);
-/// The node waits this long before it stops, so that its NATS clients get the lame duck notice.
+/// The node waits this long before it stops, so that its NATS clients receive the notice that it is stopping (lame duck
+/// mode).
 const NOTICE_TIME: Duration = Duration::from_millis(50);
 /// How long an exiting process waits for threads that are blocked on the disk.
 const EXIT_TIME: Duration = Duration::from_secs(3);
@@ -23,7 +24,7 @@ pub(super) struct Signals {
     quit: Signal,
     drain: Signal,
     hangup: Hangup,
-    /// The gateway that has started this process.
+    /// The process id of the gateway that started this process, if a gateway did.
     gateway: Option<u32>,
 }
 
@@ -54,8 +55,9 @@ impl Signals {
                 _ = self.drain.recv() => return DRAIN,
                 () = self.hangup.recv() => {}
             }
-            // If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's orphaned
-            // process group. The node must outlive the gateway.
+            // Ignore one SIGHUP if the gateway that started this node has ended, because the node must outlive the
+            // gateway. If a gateway crashes while its node is frozen, the kernel sends SIGHUP and SIGCONT to the node's
+            // orphaned process group.
             if self.gateway.take_if(|gateway| *gateway != parent_id()).is_none() {
                 return "SIGHUP";
             }
@@ -80,8 +82,8 @@ impl Signals {
     }
 }
 
-/// Ends the process with `code` unless it ends by itself in time. Dropping the runtime, the log or the Lamport clock waits for
-/// their threads, which never return from a disk that hangs.
+/// Ends the process with `code` unless it ends by itself in time. A normal exit can hang: dropping the runtime, the log
+/// or the Lamport clock waits for their threads, and a thread never returns from a disk that hangs.
 pub(super) fn exit_soon(code: u8) {
     let exit = move || {
         #[allow(clippy::disallowed_methods, reason = "the runtime may be gone")]
@@ -93,7 +95,8 @@ pub(super) fn exit_soon(code: u8) {
     }
 }
 
-/// Ends the process after SIGTERM or SIGINT, while the main thread opens the data folder and so takes no signals.
+/// Ends the process on SIGTERM or SIGINT. Used while the main thread is opening the data folder and cannot handle
+/// signals.
 pub(super) async fn end_unprepared() -> io::Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     tokio::select! {

@@ -1,7 +1,8 @@
 //! The threads that run a node's tasks.
 //!
-//! Tasks run in the order in which they were woken. Tokio's default is to run the last woken task first. Then the first
-//! connection with a message would start a commit before the others were read, and most of a commit's cost is fixed.
+//! Tasks run in the order in which they were woken. Tokio's default is to run the last woken task first. With that
+//! default, the first connection with a message would start a commit before the other connections were read. That would
+//! waste time, because most of a commit's cost is fixed.
 
 use std::{
     io,
@@ -52,7 +53,7 @@ impl Threads {
         };
         let runtime = builder.thread_keep_alive(IDLE_THREAD_LIFE).enable_all().build()?;
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
-        // The main thread cannot run the tasks, because it blocks while it prepares the node.
+        // Run the runtime on its own thread, because the main thread blocks while it prepares the node.
         let owner = thread::Builder::new().name("tasks".to_owned());
         let owner = owner.spawn(move || drop(runtime.block_on(stopped)))?;
         Ok(Self {
@@ -66,7 +67,7 @@ impl Drop for Threads {
     fn drop(&mut self) {
         if let Some((owner, stop)) = self.owner.take() {
             drop(stop);
-            // A panic has been reported already.
+            // Ignore an error: if the thread has panicked, the panic was already reported.
             drop(owner.join());
         }
     }

@@ -1,7 +1,7 @@
 //! Authenticates the connections of one port.
 //!
-//! A port takes TLS and plain text, and tells them apart by the first byte. So programs on the node's own machine work
-//! without TLS, and other plain clients get an error that they can read.
+//! A port accepts both TLS and plain text, and tells them apart by the first byte. So programs on the node's own
+//! machine work without TLS, and other plain clients get an error that they can read.
 
 use std::{
     io::{self, Cursor},
@@ -40,10 +40,11 @@ const MAX_PENDING: usize = 1_024;
 const AUTH: &[u8] = b"AUTH ";
 /// Maximum length of an `AUTH` line, in bytes. A longer line fails the login.
 const MAX_AUTH_BYTES: usize = 512;
-/// A refused connection is closed after its client has sent so many more bytes.
+/// After a refusal, the node discards at most this many further bytes from the client, and then closes the connection.
 const MAX_DISCARDED_BYTES: u64 = 4 << 20;
 
-/// Why a caller gets no session. The libraries decide by the start of these texts whether they send a password without TLS.
+/// The reason why a caller gets no session. The start of these texts must not change: the client libraries use it to
+/// decide whether to send a password without TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unauthorized {
     #[error("unauthorized: this node requires TLS; connect with the cluster's ca.pem (wiber: --tls-ca)")]
@@ -54,7 +55,7 @@ pub(crate) enum Unauthorized {
     WrongLogin,
 }
 
-/// The checks and the limit of one port.
+/// The access checks and the connection limit of one port.
 pub struct Gate {
     access: Access,
     broker: Arc<Broker>,
@@ -70,7 +71,7 @@ pub(crate) struct Caller {
     address: IpAddr,
     port: u16,
     is_tls: bool,
-    /// The certificates of a node.
+    /// The certificate chain that the caller has shown, if the caller is a node.
     chain: Option<Arc<Chain>>,
     /// How the caller obtained its most recent rights.
     admitted_by: Arc<Mutex<Option<AdmittedBy>>>,
@@ -85,7 +86,8 @@ enum AdmittedBy {
     Login(Arc<Account>),
 }
 
-/// What a port offers to a client and requires of it, for a protocol that announces this first.
+/// What a port offers to a client and requires of it. Used for protocols that announce this in their greeting, such as
+/// NATS.
 #[derive(Default)]
 pub(crate) struct PortRequirements {
     pub offers_tls: bool,
@@ -94,7 +96,7 @@ pub(crate) struct PortRequirements {
 }
 
 impl Caller {
-    /// Returns a caller that needs no login, for whoever owns the broker.
+    /// Returns a caller that needs no login, for code that runs in the same process as the broker.
     pub(crate) fn trusted(broker: Arc<Broker>, address: IpAddr) -> Self {
         Gate::new(Access::default(), broker, usize::MAX).caller((address, 0).into())
     }
@@ -124,7 +126,7 @@ impl Caller {
             AdmittedBy::Guest(account) | AdmittedBy::Login(account) => account.rights(),
         };
         *self.admitted_by.lock() = Some(admitted_by);
-        // The rules may have changed while a slow password hash was being computed.
+        // Check the rights again, because the rules may have changed while a slow password hash was being computed.
         if self.is_revoked() {
             return Err(Unauthorized::WrongLogin);
         }
@@ -135,7 +137,7 @@ impl Caller {
             .session_from(rights, (self.address, self.port).into()))
     }
 
-    /// Returns why the caller is refused without a password. `None` if it needs none.
+    /// Returns why the caller would be refused without a password, or `None` if the caller needs no password.
     fn refusal(&self, rules: &Rules) -> Option<Unauthorized> {
         if rules.trusts(self.address, self.gate.access.is_nats) {
             None
@@ -217,7 +219,7 @@ impl Gate {
         wiber_net::expiry::earliest_s(&self.access.expiries())
     }
 
-    /// Waits until a node that has shown these certificates would be refused.
+    /// Waits until the rules change so that a node with the certificates `chain` would be refused.
     pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
         self.access.node_revoked(chain).await;
     }
@@ -235,8 +237,8 @@ impl Gate {
         }
     }
 
-    /// Answers the TLS handshake if the client begins one, and runs `serve`. Returns `None` if the handshake fails, or if
-    /// the caller does not get a [session](Caller::session) in time, or loses it.
+    /// Answers the TLS handshake if the client begins one, and runs `serve`. Returns `None` if the handshake fails, if
+    /// the caller does not get a [session](Caller::session) in time, or if the caller later loses its rights.
     pub(crate) async fn admit<F: Future>(
         self: &Arc<Self>,
         socket: TcpStream,
@@ -292,7 +294,8 @@ impl Gate {
             let (input, output) = wiber_net::probes::split(Stream::Plain(socket));
             return Some((input, output, caller.session(Login::None).await.ok()?, caller));
         }
-        // A client that needs no login may be idle before its first command.
+        // For a client that needs no login, wait for its first byte without a timeout. Such a client may be idle before
+        // its first command.
         if self.trusts(socket.peer_addr().ok()?.ip()) {
             socket.peek(&mut [0]).await.ok()?;
         }
@@ -315,8 +318,8 @@ impl Gate {
                     address,
                     "the node-to-node port requires a node's certificate; all nodes need `tls:`",
                 );
-                // If the connection were closed at once, a node without TLS would take this node for one of the first
-                // release, and report it as connected.
+                // Keep reading instead of closing at once. Otherwise a node without TLS would mistake this node for one
+                // of Wiber's first release, and report it as connected.
                 discard(stream).await;
                 return None;
             }
@@ -330,7 +333,7 @@ impl Gate {
             return Some(Stream::Plain(socket));
         };
         let mut first = [0];
-        // A health check of a load balancer closes the connection without a byte.
+        // Return silently if the client closes without sending a byte, as the health check of a load balancer does.
         socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
         if first[0] != TLS_START[0] {
             return Some(Stream::Plain(socket));
@@ -377,7 +380,8 @@ async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Se
                 .await
                 .ok()?;
             stream.shutdown().await.ok()?;
-            // Closing a socket with unread data resets the connection, and the client could lose the answer.
+            // Read and discard the remaining input. Closing a socket with unread data resets the connection, and the
+            // client could then lose the answer.
             discard(stream).await;
             None
         }

@@ -32,7 +32,8 @@ impl SignedProbes {
         }
     }
 
-    /// Returns the datagrams to send for a probe. While TLS is optional, the receiver may know only one of the two forms.
+    /// Returns the datagrams to send for a probe. While TLS is optional, both the signed and the unsigned form are
+    /// sent, because the receiver may accept only one of them.
     fn datagrams(&self, probe: Bytes) -> impl Iterator<Item = Bytes> {
         let security = self.access.security();
         let keys = security.iter().flat_map(|security| security.time_keys());
@@ -70,7 +71,7 @@ impl ProbeSocket for SignedProbes {
                     return received;
                 };
                 let signature = received.bytes.split_off(PROBE_BYTES.min(received.bytes.len()));
-                // `blake3::Hash` compares in constant time.
+                // This comparison leaks no timing information, because `blake3::Hash` compares in constant time.
                 let is_signed = security
                     .time_keys()
                     .any(|key| blake3::keyed_hash(&key, &received.bytes) == signature[..]);
@@ -81,7 +82,7 @@ impl ProbeSocket for SignedProbes {
                     let from = received.from;
                     tracing::warn!(target: "clock", "ignored a time probe with a wrong signature from {from}; all nodes need the same time.key");
                 }
-                // A flood of datagrams must not keep the caller's timer from firing.
+                // Yield now and then, so that a flood of invalid datagrams cannot keep the caller's timer from firing.
                 tokio::task::coop::consume_budget().await;
             }
         })

@@ -19,8 +19,8 @@ use wiber_protocol::config::UserEntry;
 
 /// If any password has a slow hash, a refusal takes at least this long.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
-/// Maximum number of tokens with a slow hash. A token does not name its user, so a first login may compute one slow hash for
-/// each such token. Clients wait only two seconds.
+/// Maximum number of tokens with a slow hash. A token does not name its user, so a first login may have to compute one
+/// slow hash for each such token. That must fit into the two seconds that clients wait.
 const MAX_SLOW_TOKENS: usize = 3;
 
 /// What a client has sent to log in.
@@ -40,10 +40,11 @@ pub(super) struct Users {
 pub(super) struct Account {
     user: Arc<User>,
     entry: UserEntry,
-    /// Quick hashes of the right password, and of the last wrong one. They are compared in constant time.
+    /// Caches a fast hash of the correct password. The next field does the same for the last wrong password. The hashes
+    /// are compared in constant time.
     right: OnceLock<blake3::Hash>,
     wrong: Mutex<Option<blake3::Hash>>,
-    /// The attempts for one user wait here, so that they delay other users by one hash at most.
+    /// Serialises the login attempts for one user, so that these attempts delay other users by one slow hash at most.
     turn: Semaphore,
 }
 
@@ -137,7 +138,7 @@ impl Users {
         self.accounts.iter().any(|known| Arc::ptr_eq(known, account))
     }
 
-    /// Returns `None` if the login is wrong.
+    /// Returns the account that `login` matches, or `None` if the login is wrong.
     pub(super) async fn log_in(&self, login: &Login) -> Option<Arc<Account>> {
         let refusal = sleep(REFUSAL_TIME);
         let attempts = self.accounts.iter().filter_map(|account| match login {
@@ -162,14 +163,14 @@ impl Users {
         None
     }
 
-    /// Returns `None` if the node stops.
+    /// Returns whether `credentials` are correct for `account`. Returns `None` if the node stops.
     async fn is_right(&self, account: &Arc<Account>, credentials: Credentials) -> Option<bool> {
         let _own_turn = account.turn.acquire().await.ok()?;
         if let Some(is_right) = account.recall(&credentials) {
             return Some(is_right);
         }
         let (account, turn) = (account.clone(), self.turn.clone().acquire_owned().await.ok()?);
-        // The thread holds the permit, because the hashing continues even if the client is disconnected.
+        // Move the permit to the hashing thread, because the hashing continues even if the client disconnects.
         let (is_right, _) = runtime::blocking(move || (account.verify(&credentials), turn))
             .await
             .ok()?;

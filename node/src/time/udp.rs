@@ -31,7 +31,8 @@ use wiber_protocol::{config::TIME_PORT_OFFSET, membership::Member, probe::PROBE_
 
 use crate::security::SIGNATURE_BYTES;
 
-/// A probe goes to at most this many addresses of a name. The first answer counts.
+/// If a host name resolves to several addresses, a probe is sent to at most this many of them. The first answer is
+/// used.
 const MAX_ADDRESSES: usize = 8;
 
 /// The UDP sockets for the time probes of one node.
@@ -52,7 +53,8 @@ fn prepared(socket: std::net::UdpSocket) -> io::Result<Arc<UdpSocket>> {
 }
 
 impl UdpProbes {
-    /// `first` is bound to an address of `host`. Must be called inside the Tokio runtime.
+    /// Creates the set of sockets, starting with `first`, which is bound to an address of `host`. Must be called inside
+    /// the Tokio runtime.
     pub(crate) fn new(first: std::net::UdpSocket, host: &str) -> io::Result<Self> {
         let address = first.local_addr()?;
         Ok(Self {
@@ -65,7 +67,8 @@ impl UdpProbes {
         })
     }
 
-    /// The caller of `receive` calls it again for each round of probes, and so notices new sockets.
+    /// Returns the sockets to receive on, and periodically updates them to follow the host's addresses. `receive` is
+    /// called again for each round of probes, and so picks up new sockets.
     fn current_sockets(&self) -> Vec<(SocketAddr, Arc<UdpSocket>)> {
         let (mut sockets, mut followed) = (self.sockets.lock(), self.followed.lock());
         if followed.is_none_or(|at| at.elapsed() >= FOLLOW_PERIOD) {
@@ -75,7 +78,8 @@ impl UdpProbes {
         sockets.0.clone()
     }
 
-    /// Sends from the newest socket that can reach `to`. Otherwise the datagram is lost, as it may be on the network.
+    /// Sends the datagram from the newest socket that can reach `to`. If no socket can, the datagram is dropped, just
+    /// as the network might drop it.
     fn send(&self, datagram: &Bytes, to: SocketAddr) {
         for (own, socket) in self.sockets.lock().0.iter().rev() {
             match destination(*own, to).map(|to| socket.try_send_to(datagram, to)) {
@@ -88,7 +92,8 @@ impl UdpProbes {
         }
     }
 
-    /// Adds a socket on any port if another node has only addresses of the other IP family.
+    /// If another node has only addresses of an IP family (IPv4 or IPv6) that no socket can reach, adds a socket of
+    /// that family on any free port.
     fn reach_family(&self, addresses: &[SocketAddr]) -> io::Result<()> {
         let sockets = &mut self.sockets.lock().0;
         let is_reached = |to: &SocketAddr| sockets.iter().any(|(own, _)| destination(*own, *to).is_some());
@@ -116,7 +121,7 @@ fn destination(own: SocketAddr, to: SocketAddr) -> Option<SocketAddr> {
 
 impl ProbeSocket for UdpProbes {
     fn ask(&self, member: &Member, datagram: Bytes) {
-        // An empty host stands for an unknown address.
+        // Send no probe if the member's host is empty, which means that its address is unknown.
         let Some(port) = member
             .port
             .checked_add(TIME_PORT_OFFSET)
@@ -295,8 +300,8 @@ mod arrival {
             );
         }
 
-        /// Regression: if the wall clock was set ahead while two datagrams were waiting, the age of the second one was
-        /// too large.
+        /// If the wall clock is set ahead while two datagrams are waiting, the second datagram must not get too large
+        /// an age either.
         #[test]
         fn datagrams_that_waited_while_the_wall_clock_was_set_have_no_age() {
             let mut arrivals = Arrivals::default();

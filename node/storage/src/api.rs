@@ -25,15 +25,15 @@ pub struct LogOptions {
     /// is faster than extending the file.
     pub fill_bytes: u64,
     pub stamp: Stamp,
-    /// Whether opening fails if the folder contains no log. Set this if the node had a log before: in a new, empty log,
-    /// its vote would be missing.
+    /// Whether opening fails if the folder contains no log. Set this if the node had a log before, because a new, empty
+    /// log would silently lack the node's vote.
     pub must_exist: bool,
-    /// Returns the term of a saved vote. No entry in the log has a higher term, so this term is an upper bound for a
-    /// [`LostTail`].
+    /// A function that extracts the term from a saved vote. No entry in the log has a higher term, so this term is an
+    /// upper bound for a [`LostTail`].
     pub term_of_vote: fn(&[u8]) -> u64,
-    /// If set, sealed segments get summaries. In a segment with a summary, opening the log does not check the entries below
-    /// this index. All entries below this index must be committed. Damage to an unchecked entry is found later, by a read or
-    /// by [`crate::Log::scrub`].
+    /// Lets opening skip the checks of the entries below this index, which must all be committed. If set, each sealed
+    /// (completed) segment gets a summary file, and only segments with a summary are skipped. Damage to an unchecked
+    /// entry is found later, by a read or by [`crate::Log::scrub`].
     pub unchecked_below: Option<u64>,
 }
 
@@ -69,8 +69,8 @@ pub struct Recovered {
     pub last: Option<(u64, u64)>,
     /// The size of the incomplete write that was removed from the end of the log, in bytes.
     pub cut_bytes: u64,
-    /// The entries that were removed when the log was opened, this time or earlier. They are reported until
-    /// [`crate::Log::settle_lost_tail`] is called.
+    /// The entries that were removed from the log's end during this opening or an earlier one. They are reported on
+    /// every opening until [`crate::Log::settle_lost_tail`] is called.
     pub lost: Option<LostTail>,
 }
 

@@ -15,8 +15,11 @@ pub(crate) struct Appender {
     file: Arc<dyn DiskFile>,
     /// The position and the length of each write are multiples of this size.
     unit_bytes: usize,
-    /// The buffer has three parts: unused bytes up to `start`, the bytes of the file's last unit that are already written,
-    /// and the pending bytes.
+    /// The buffer has three parts, in this order:
+    ///
+    /// 1. unused bytes up to `start`, for alignment
+    /// 2. the bytes of the file's last partial unit (see `unit_bytes`), which are already written
+    /// 3. the pending bytes
     buf: Vec<u8>,
     /// The first place in `buf` whose address is a multiple of [`BLOCK_BYTES`].
     start: usize,
@@ -83,7 +86,7 @@ impl Appender {
         Ok(position + padded as u64)
     }
 
-    /// Returns how many written bytes the next write repeats.
+    /// Returns how many bytes that are already in the file the next write writes again, so that it covers whole blocks.
     #[expect(clippy::cast_possible_truncation, reason = "less than a block")]
     fn repeated_bytes(&self) -> usize {
         (self.written_bytes % self.unit_bytes as u64) as usize
@@ -114,7 +117,7 @@ mod tests {
     use crate::memory_disk::{DiskOp, MemoryDisk};
 
     proptest! {
-        /// The disk in memory refuses a direct write that is not aligned.
+        /// This also tests the alignment, because the in-memory disk refuses a direct write that is not aligned.
         #[test]
         fn the_file_has_all_pushed_bytes_and_then_only_zeros(
             is_direct: bool,

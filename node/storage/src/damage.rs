@@ -56,7 +56,7 @@ impl Damage {
         let kept = self.kept.filter(|_| self.lost.from > start.first_index);
         start.log_end = start.log_end.min(self.lost.from).max(start.first_index);
         slots.save_twice(&start.encode(Some(self.lost.and(earlier))))?;
-        // The saved commit position may lie in the deleted part.
+        // Delete the file with the saved commit position, because that position may lie in the deleted part of the log.
         let committed = dir.join(SlotKind::Committed.file_name());
         match disk.unlink(&committed) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -8,9 +8,9 @@ pub(crate) struct ExtraReserve {
     /// See [`crate::Log::reserve_for_copies`].
     pub(crate) for_copies: u64,
     pub(crate) is_scarce: bool,
-    /// The size of the copies for which no file was deleted yet.
+    /// The size of the entries that cleaning has copied, but whose original files are not deleted yet.
     pub(crate) copied_bytes: u64,
-    /// The purged part of the oldest file.
+    /// The number of bytes in the oldest file that belong to purged entries.
     purged_bytes: u64,
     /// The part of `copied_bytes` whose originals are purged. `for_copies` no longer includes these bytes.
     settled_bytes: u64,
@@ -26,7 +26,7 @@ impl ExtraReserve {
         }
     }
 
-    /// Returns the space for copies that is not used yet.
+    /// Returns how much of the space that is reserved for cleaning's copies is still unused.
     pub(crate) fn unspent_bytes(self) -> u64 {
         self.for_copies
             .saturating_sub(self.copied_bytes.saturating_sub(self.settled_bytes))

@@ -58,13 +58,14 @@ pub enum OpenError {
 /// The first damage in the segments of a log that is not open.
 #[derive(Clone, Debug)]
 pub struct Damage {
-    /// `None` if nothing in the files tells which entries are missing.
+    /// The missing part, which another copy of the log can fill. `None` if the files do not show which entries are
+    /// missing.
     pub gap: Option<Gap>,
     /// `(term, index)` of an entry that is known to be committed.
     pub committed: Option<(u64, u64)>,
     /// The entries that [`Damage::cut`] deletes.
     pub lost: LostTail,
-    /// `(base index, valid length)` of the last segment that a cut keeps. `None` if the cut keeps no entry.
+    /// `(base index, valid length)` of the last segment that [`Damage::cut`] keeps. `None` if the cut keeps no entry.
     pub(crate) kept: Option<(u64, u64)>,
 }
 
@@ -89,7 +90,8 @@ pub(crate) fn damaged(file: &Path, position: u64, mismatch: Mismatch) -> OpenErr
 }
 
 impl HeaderError {
-    /// Returns what is wrong with a torn header. Fails if the header is intact, because then this log cannot use `file`.
+    /// Returns what is wrong with a torn (damaged or incomplete) header. Fails if the header is intact but has another
+    /// version or stamp, because this log then cannot use `file`.
     pub(crate) fn into_torn(self, file: &Path, expected: Stamp) -> Result<Mismatch, OpenError> {
         match self {
             Self::Torn(mismatch) => Ok(mismatch),

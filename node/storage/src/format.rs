@@ -8,7 +8,8 @@ use crate::entry::{MAX_ENTRY_BYTES, Stamp};
 
 pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"WIBERSEG";
 pub(crate) const FIRST_VERSION: u32 = 1;
-/// All versions have the layout of version 1, see [`crate::Log::raise_version`].
+/// The newest file version that this program can open. All versions have the layout of version 1, see
+/// [`crate::Log::raise_version`].
 pub const NEWEST_VERSION: u32 = 6;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 128;
 pub(crate) const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"WFRM");
@@ -64,7 +65,7 @@ impl SegmentHeader {
         FrameSeed::new(self.stamp, self.base_index)
     }
 
-    /// Decodes a header in which one bit is flipped.
+    /// Tries to decode a damaged header by correcting a single flipped bit.
     pub(crate) fn corrected(bytes: &[u8; SEGMENT_HEADER_BYTES], stamp: Stamp) -> Option<Self> {
         (0..8 * SEGMENT_HEADER_BYTES).find_map(|bit| {
             let mut flipped = *bytes;

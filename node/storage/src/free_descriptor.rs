@@ -1,7 +1,7 @@
 //! Waits for a free file descriptor instead of failing.
 //!
-//! If the log failed, its node would stop. The next leader would get the same clients, and fail for the same reason. By
-//! waiting, the log can continue without losing anything.
+//! If the log failed, its node would stop. The next leader would get the same clients, and would run out of descriptors
+//! too. By waiting, the log can continue without losing anything.
 
 use std::{
     io,

@@ -1,11 +1,11 @@
 //! Replaces damaged frames in place, with entries from another copy of the log.
 //!
-//! The chain of hashes makes this safe. The hashes before and after the damage are known, so only the original entries are
-//! accepted. They have their original size, so they fill the gap exactly.
+//! The chain of hashes makes this safe. The hashes before and after the damage are known, so only the original entries
+//! are accepted. These entries have their original size, so they fill the gap exactly.
 //!
-//! No log can supply the purged entries at the start of the oldest segment. If the damage includes them, they are replaced
-//! by a hole. The other log must then also supply its hash before the first kept entry. Chaining the entries to this hash
-//! must give the known hash after the gap.
+//! No log can supply the purged entries at the start of the oldest segment. If the damage includes purged entries, they
+//! are replaced by a hole. The other log must then also supply its hash before the first kept entry. Chaining the
+//! entries to this hash must give the known hash after the gap.
 
 use std::{
     io,
@@ -30,7 +30,8 @@ pub struct Gap {
     /// The position of the first damaged frame, or 0 for the segment's header.
     position: u64,
     entries: Range<u64>,
-    /// `None` if the gap begins with purged entries, which `entries` leaves out.
+    /// The log's hash before the first missing entry. `None` if the gap begins with purged entries, which `entries`
+    /// leaves out.
     hash_before: Option<u64>,
     hash_after: u64,
     /// The file position at which the gap ends. Only set if the gap begins with purged entries.
@@ -47,7 +48,8 @@ pub struct Patch {
 }
 
 impl Gap {
-    /// Returns the gap of a segment that lacks `header`.
+    /// Returns the gap for a segment whose header is damaged or missing. `header` is the header that the segment should
+    /// have.
     pub(crate) fn of_header(file: &Path, header: SegmentHeader) -> Self {
         Self {
             file: file.to_owned(),

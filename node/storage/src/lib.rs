@@ -104,7 +104,8 @@ mod vote;
 mod writer;
 mod writer_thread;
 
-// Unit tests have their own copy of the trait `Disk`, so they also need their own copy of the in-memory disk.
+// Lets the in-memory disk's source, which refers to `wiber_storage`, compile inside the unit tests. They have their own
+// copy of the trait `Disk`, so they need their own copy of that disk.
 #[cfg(test)]
 extern crate self as wiber_storage;
 #[cfg(test)]

@@ -224,7 +224,7 @@ impl Log {
             .unwrap_or(0))
     }
 
-    /// Forgets [`Recovered::lost`], after all earlier appends are on disk.
+    /// Stops reporting the removed entries in [`Recovered::lost`]. Takes effect once all earlier appends are on disk.
     pub fn settle_lost_tail(&self, done: Done) {
         self.command(done, |_, done| Task::SettleLostTail { done });
     }
@@ -322,7 +322,8 @@ impl Inner {
         let Some(thread) = self.thread.lock().take() else {
             return;
         };
-        // If a callback drops the last `Log`, this code runs on the writer's thread, which cannot wait for its own end.
+        // Join the writer's thread only from another thread. If a callback drops the last `Log`, this code runs on the
+        // writer's thread, which cannot wait for its own end.
         if thread.thread().id() != thread::current().id() && thread.join().is_err() {
             tracing::error!(dir = %self.dir.display(), "the log's writer thread panicked");
         }

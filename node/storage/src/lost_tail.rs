@@ -32,7 +32,7 @@ impl LostTail {
         }
     }
 
-    /// Returns a loss that covers this one and an `earlier` one.
+    /// Merges this loss with an `earlier` one, and returns a loss that covers both.
     pub(crate) fn and(self, earlier: Option<Self>) -> Self {
         earlier.map_or(self, |earlier| Self {
             from: self.from.min(earlier.from),
@@ -72,7 +72,8 @@ pub(crate) fn last_frame(
     let Some((at, frame)) = last.filter(|_| end <= window.size_bytes()) else {
         return Ok(None);
     };
-    // If the zeros already begin inside this frame, they may also have overwritten later frames.
+    // This frame is certainly the last one only if its own end is not zero and only zeros follow. If the zeros begin
+    // inside this frame, they may also have overwritten later frames.
     let last_word = at + (FRAME_HEADER_BYTES as u64 + u64::from(frame.entry_len)).saturating_sub(8);
     let is_certain = is_zero_from(window, end)? && !is_zero_from(window, last_word)?;
     Ok(is_certain.then_some((frame.term, frame.index)))

@@ -57,7 +57,7 @@ impl Disk for RealDisk {
     #[cfg(target_os = "linux")]
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
         use rustix::fs::{FsWord, Mode, OFlags, fstatfs, open};
-        // These two file systems keep cached reads consistent with direct writes.
+        // Use direct writes only on ext4 and XFS, which keep cached reads consistent with direct writes.
         const EXT4: FsWord = 0xef53;
         const XFS: FsWord = 0x5846_5342;
         let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
@@ -137,9 +137,9 @@ impl Disk for RealDisk {
 fn disable_copy_on_write(file: &File) {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
     ioctl_getflags(file)
-        // btrfs refuses the flag for compressed files.
+        // Clear the compression flag too, because btrfs refuses `NOCOW` for compressed files.
         .and_then(|flags| ioctl_setflags(file, (flags - IFlags::COMPRESSED) | IFlags::NOCOW))
-        // Other file systems refuse the flag. Most of them overwrite in place anyway.
+        // Ignore an error. Other file systems refuse the flag, and most of them overwrite in place anyway.
         .unwrap_or_default();
 }
 
@@ -169,7 +169,7 @@ impl DiskFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn forget_cached(&self, from: u64, to: u64) {
-        // The kernel drops only whole pages.
+        // Round the start down to a page boundary, because the kernel drops only whole pages.
         let from = from - from % crate::disk::BLOCK_BYTES as u64;
         if let Some(len) = std::num::NonZeroU64::new(to.saturating_sub(from))
             && let Err(error) = rustix::fs::fadvise(&self.0, from, Some(len), rustix::fs::Advice::DontNeed)
@@ -180,7 +180,8 @@ impl DiskFile for RealFile {
 
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
         let written = self.0.write_all_at(buf, position);
-        // A disk with larger blocks refuses direct writes. The file then uses the page cache.
+        // A disk with larger blocks refuses direct writes. In that case, turn direct writes off for this file, and
+        // write again through the page cache.
         #[cfg(target_os = "linux")]
         if written
             .as_ref()
@@ -199,12 +200,12 @@ impl DiskFile for RealFile {
             io::Errno,
         };
         if size_bytes == 0 {
-            // Linux refuses to reserve zero bytes.
+            // There is nothing to reserve, and Linux would return an error for a size of zero.
             return Ok(());
         }
         match fallocate(&self.0, FallocateFlags::KEEP_SIZE, 0, size_bytes) {
             Ok(()) => Ok(()),
-            // Some file systems cannot reserve space.
+            // This file system cannot reserve space, so only check that enough is free.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.check_free_space(size_bytes),
             Err(error) => Err(error.into()),
         }

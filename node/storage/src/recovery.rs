@@ -60,7 +60,7 @@ pub(crate) struct Resume {
     pub(crate) restart: bool,
     /// Files to delete: purged segments, an incomplete new segment and temporary files.
     pub(crate) leftovers: Vec<PathBuf>,
-    /// The positions of the sealed segments that were scanned.
+    /// The indexes into `segments` of the sealed segments that had to be scanned, because they have no usable summary.
     pub(crate) unsummarised: Vec<usize>,
 }
 

@@ -186,7 +186,8 @@ impl Resuming<'_> {
         let path = segment_path(self.dir, header.base_index);
         let file = with_context("open", &path, self.disk.open(&path))?;
         let (len_bytes, (_, from)) = (segment.len_bytes, segment.nearest(found.scanned.flushed_end));
-        // Zeros after the last frame stay. Truncating the file would also give up its reserved disk space.
+        // Truncate only if there are incomplete frames. Zeros after the last frame stay, because truncating the file
+        // would also release its reserved disk space.
         if found.recovered.cut_bytes > 0 {
             with_context("truncate", &path, file.set_len(len_bytes))?;
         }
@@ -223,6 +224,7 @@ fn unlink_all(files: &[PathBuf], dir: &Path, disk: &dyn Disk) -> Result<(), Fail
     for file in files {
         with_context("unlink", file, disk.unlink(file))?;
     }
-    // The previous process may have created or renamed files without a sync of the folder.
+    // Sync the folder even if nothing was unlinked, because the previous process may have created or renamed files
+    // without syncing it.
     with_context("fsync", dir, disk.sync_dir(dir))
 }

@@ -62,8 +62,8 @@ impl Writer {
     }
 
     /// Like [`Self::reserve_disk_space`], but looks for free space only occasionally while the disk is full. Nodes that
-    /// share a disk write at the same moments. So one node could otherwise take the space that another node is moving to a
-    /// new segment.
+    /// share a disk write at the same moments. If they looked on every write, one node could take the space that
+    /// another node has briefly released to move it to a new segment.
     pub(crate) fn reserve_if_due(&mut self) -> Result<(), Failure> {
         let is_due = self.shared.lock().has_disk_space
             || self.must_roll
@@ -84,7 +84,8 @@ impl Writer {
             self.report_reserved();
             return Ok(());
         }
-        // A large reservation must last for several segments.
+        // A large reservation must last for several segments, so in that case start the next segment even on a full
+        // disk.
         let is_large = demand.extra_bytes > 0 || demand.for_copies > reserve_bytes / 4;
         let has_segment = !self.must_roll || if is_large { self.roll_anyhow() } else { self.roll() }?;
         // Reserve little extra space if space is scarce. On a shared disk, another node may need it for its own reserve.

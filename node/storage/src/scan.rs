@@ -81,7 +81,8 @@ impl Window {
         position: u64,
     ) -> io::Result<Option<(u64, FrameHeader)>> {
         let mut at = position.next_multiple_of(ALIGN_BYTES as u64);
-        // In most calls, a header starts right at `position` and is already in the buffer.
+        // Start with a small read, because in most calls a header starts right at `position` and is already in the
+        // buffer.
         let mut len = FRAME_HEADER_BYTES;
         while at + FRAME_HEADER_BYTES as u64 <= self.size_bytes {
             let bytes = self.get(at, len)?;
@@ -199,8 +200,8 @@ pub(crate) fn scan_frames(
     Ok(scanned)
 }
 
-/// Returns the header at which a scan continues if the invalid frame after `scanned` is purged. It is the frame's own
-/// header if only the entry is damaged.
+/// If the invalid frame after `scanned` belongs to a purged entry, returns the header at which the scan can continue.
+/// That is the frame's own header if only the frame's entry is damaged.
 fn after_purged(
     window: &mut Window,
     seed: FrameSeed,

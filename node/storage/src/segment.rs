@@ -23,7 +23,8 @@ pub(crate) struct Segment {
     /// The index after the last flushed entry, and the hash of the log up to there.
     pub(crate) end_index: u64,
     pub(crate) end_hash: u64,
-    /// The error of a failed read. It is cleared when a scan finds the segment intact.
+    /// The error of a failed read, which marks the segment as possibly damaged. It is cleared when a scan finds the
+    /// segment intact.
     pub(crate) suspicion: Option<String>,
     /// Whether the summary was deleted on purpose or could not be written. The missing summary then does not count as
     /// damage.
@@ -66,7 +67,7 @@ impl Segment {
 
     /// Adds a frame to the sparse index. The frame must come after all indexed frames.
     pub(crate) fn push_index_point(&mut self, index: u64, position: u64) {
-        // Both values fit into 32 bits, because the segment size is limited.
+        // These conversions always succeed: both values fit into 32 bits, because the segment size is limited.
         if let (Ok(index_from_base), Ok(position)) =
             (u32::try_from(index - self.base_index), u32::try_from(position))
         {
@@ -108,7 +109,8 @@ impl Segment {
         start + end.saturating_sub(start).min(SPARSE_INDEX_SPACING_BYTES) * (index - first) / (next - first)
     }
 
-    /// Returns the first known file position after all entries below `end_index`.
+    /// Returns the first known file position that lies after all entries below `end_index`. A position is known if it
+    /// is in the sparse index or is the segment's end.
     pub(crate) fn end_of_stretch(&self, end_index: u64) -> u64 {
         let after = self
             .sparse_index

@@ -26,8 +26,8 @@ use crate::{
 
 /// When the queued entries reach this number of bytes, callers must wait.
 pub const QUEUE_BYTES: usize = 64 << 20;
-/// Callers should stop appending while more bytes than this are unflushed. This many bytes still fit into the log's
-/// reserved space if the disk becomes full.
+/// Callers should stop appending while more bytes than this are unflushed. The limit ensures that the unflushed bytes
+/// fit into the log's reserved space if the disk becomes full.
 pub const UNFLUSHED_BYTES: u64 = 4 << 20;
 /// The time between two checks of a full disk for free space.
 pub(crate) const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -291,7 +291,7 @@ impl Shared {
         let mut awaits_commit_hint = true;
         while locked.queue.is_empty() && !other_work {
             if locked.phase != Phase::Open {
-                // Before the writer stops, it must save the last commit position.
+                // Stop now, unless a commit position is still unsaved. In that case, run once more to save it.
                 locked.committed?;
                 break;
             }

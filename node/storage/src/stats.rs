@@ -27,7 +27,7 @@ impl FlushTimes {
     pub(crate) fn summary(&self) -> LogStats {
         let mut sorted = self.recent_us.clone();
         sorted.sort_unstable();
-        // The result is the shortest duration that covers `percent` % of the flushes.
+        // Returns the given percentile: the shortest duration that `percent` % of the flushes do not exceed.
         let rank = |percent: usize| {
             let at = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
             sorted.get(at).copied().unwrap_or(0)

@@ -1,7 +1,8 @@
-//! The summary of a sealed segment: what a scan of its frames would find. With it, opening the log need not read them.
+//! The summary file of a sealed (completed) segment stores what a scan of the segment's frames would find. With a
+//! summary, opening the log need not read the frames.
 //!
-//! A summary is a cache, and is not synced. It counts only if the next segment's header continues it, whose hash covers every
-//! entry. Otherwise the segment is scanned, and the summary is written again.
+//! A summary is a cache, and is not synced. It is trusted only if its end matches the next segment's header, whose hash
+//! covers every earlier entry. Otherwise the segment is scanned, and the summary is written again.
 //!
 //! ```text
 //! the segment's header · pairs of u64 · crc32c u32 of all before
@@ -41,7 +42,7 @@ pub(crate) fn remove(disk: &dyn Disk, segment: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns whether the summary was written.
+/// Writes the summary file of `segment`. Returns whether the write succeeded.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, segment: &Segment, terms: &TermRuns) -> bool {
     let terms = terms.within(segment.base_index, segment.end_index);
     let ends = [

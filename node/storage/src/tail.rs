@@ -25,7 +25,7 @@ const WRITE_CHUNK_BYTES: usize = 4 << 20;
 /// Small flushes, up to this size in bytes, also write zeros after the data, which makes the next flushes faster.
 /// Larger flushes would gain too little.
 const FILL_FOR_BYTES: usize = 16 << 10;
-/// The precision with which space is reserved on a full disk. Less free space than this remains unreserved.
+/// The granularity with which space is reserved on a full disk. Up to this much free space may remain unreserved.
 const RESERVE_STEP_BYTES: u64 = 64 << 10;
 
 pub(crate) struct Tail {
@@ -34,9 +34,9 @@ pub(crate) struct Tail {
     file: Arc<dyn DiskFile>,
     pub(crate) header: SegmentHeader,
     seed: FrameSeed,
-    /// Knows where the file's frames end, and has the frames that are not written yet.
+    /// Tracks where the file's frames end, and buffers the frames that are not written yet.
     appender: Appender,
-    /// The file can grow to this size even if the disk is full.
+    /// The file size up to which disk space is reserved. The file can grow to this size even if the disk is full.
     reserved_bytes: u64,
     /// The size of the file, including the zeros after its frames.
     filled_bytes: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Tail {
     index_points: Vec<(u64, u64)>,
     /// The size of all frames since the last sync.
     unsynced_bytes: u64,
-    /// The end after the last entry, buffered or written.
+    /// The end of the log after the last entry, whether that entry is buffered or written.
     pub(crate) end: End,
 }
 
@@ -86,7 +86,8 @@ impl UnusedReservation {
         }
         let released = self.file.set_len(self.size_bytes);
         match with_context("release the unused space of", &self.path, released) {
-            // A copy-on-write file system needs free space to shorten a file. The segment then keeps its unused space.
+            // Ignore a full disk: a copy-on-write file system needs free space even to shorten a file. The segment then
+            // keeps its unused space.
             Err(failure) if failure.is_full() => Ok(()),
             other => other,
         }
@@ -150,9 +151,11 @@ impl Tail {
         }
     }
 
-    /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. If the disk has less free space, reserves
-    /// as much as possible and returns `false`. After a restart, this recovers the earlier reservation. If possible,
-    /// reserves `slack_bytes` more, so that the next calls have nothing to do.
+    /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. If possible, also reserves
+    /// `slack_bytes`, so that the next calls have nothing to do.
+    ///
+    /// If the disk has too little free space, reserves as much as possible and returns `false`. After a restart, that
+    /// recovers the reservation of the previous process.
     pub(crate) fn try_reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<bool, Failure> {
         if self.spare_bytes() >= ahead_bytes
             || (slack_bytes > 0 && self.fits(ahead_bytes + slack_bytes)?)
@@ -293,7 +296,7 @@ impl Tail {
         if self.appender.pending_bytes() > FILL_FOR_BYTES || end <= self.filled_bytes {
             return 0;
         }
-        // Writing zeros beyond the reserved space could fail on a full disk.
+        // Stay within the reserved space, because writing zeros beyond it could fail on a full disk.
         (end + fill_bytes).min(self.reserved_bytes).saturating_sub(end)
     }
 

@@ -17,7 +17,7 @@ use crate::{
     writer::Writer,
 };
 
-/// Maximum number of purged segments to unlink in one turn of the writer. Unlinking a large file takes long enough to
+/// Maximum number of purged segments to unlink in one run of the writer. Unlinking a large file takes long enough to
 /// delay appends.
 const UNLINKS_PER_TURN: usize = 1;
 
@@ -163,7 +163,7 @@ impl Writer {
             )?;
         }
         match self.disk.unlink(path) {
-            // The file is already missing, and the log had not noticed yet.
+            // Treat a missing file as deleted. It was lost earlier, and the log had not noticed yet.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             unlinked => with_context("unlink", path, unlinked)?,
         }

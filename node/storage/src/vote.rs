@@ -28,8 +28,8 @@ const SLOT_SPACING_BYTES: u64 = 4096;
 const FILE_BYTES: u64 = 2 * SLOT_SPACING_BYTES;
 const VERSION_AT: usize = 4;
 const PAYLOAD_AT: usize = 48;
-/// The length that a start record declares. A [`LostTail`] is stored after these bytes, where the released versions do not
-/// read.
+/// The payload length that a start record declares. A [`LostTail`] is stored after these bytes, where earlier releases
+/// ignore it.
 const START_BYTES: usize = 32;
 
 /// The kind of record in a file. The file contains it as a number.
@@ -79,7 +79,8 @@ impl Slots {
         let path = dir.join(kind.file_name());
         let written = [2, 1].map(|sequence| encode(FIRST_VERSION, kind, stamp, sequence, payload));
         let file = match replace(disk, &path, &written) {
-            // A power failure can tear both slots of this file. The node must start on a full disk, too.
+            // On a full disk, overwrite the commit position's file in place instead of replacing it. A power failure
+            // can damage both slots of this file, and the node must be able to start on a full disk too.
             Err(failure) if failure.is_full() && kind == SlotKind::Committed => {
                 let file = disk.open(&path).map_err(|_| failure)?;
                 with_context("write", &path, file.write_at(&contents(&written), 0))?;
@@ -102,7 +103,7 @@ impl Slots {
 
     /// Writes the file again if it is missing or differs from what was written. Returns its path if it was damaged.
     pub(crate) fn scrub(&mut self, disk: &dyn Disk) -> Result<Option<PathBuf>, Failure> {
-        // The open handle would not notice a deleted file.
+        // Open the file anew, because the existing handle would not notice that the file was deleted.
         let found = disk.open(&self.path).and_then(|file| file.read_all());
         if found.is_ok_and(|found| found == contents(&self.written)) && !self.was_damaged {
             return Ok(None);
@@ -136,7 +137,8 @@ impl Slots {
                 continue;
             }
             with_context("read", &path, file.read_at(&mut bytes, at))?;
-            // A copy counts as the next write, unless the original is valid, too.
+            // Pick the valid slot with the highest sequence number. If both slots hold the same record, prefer the
+            // original, which is at its sequence number's own position, over the copy.
             let decoded = decode(&bytes, kind, stamp);
             *valid = decoded.is_ok().then_some(bytes);
             match decoded.map(|(sequence, payload)| ((sequence, position(sequence) == at), payload)) {
@@ -173,8 +175,8 @@ impl Slots {
         let slot = encode(self.version, self.kind, self.stamp, sequence, payload);
         let written = self.write_slot(slot, sequence);
         with_context("write", &self.path, written).map_err(Failure::of_repeatable_write)?;
-        // After a failed write, the next write must use the same slot again, because the other one has the newest
-        // record.
+        // Advance the sequence only after a successful write. After a failed write, the next write must use the same
+        // slot again, because the other slot has the newest record.
         self.sequence = sequence;
         Ok(())
     }
@@ -192,7 +194,7 @@ impl Slots {
         let slot = encode(self.version, self.kind, self.stamp, self.sequence, payload);
         let written = self.write_slot(slot, self.sequence + 1);
         match with_context("write", &self.path, written) {
-            // The record is durable without its copy.
+            // Ignore a full disk here, because the record is already durable without its copy.
             Err(failure) if failure.is_full() => Ok(()),
             written => written,
         }
@@ -226,7 +228,7 @@ fn replace(
 ) -> Result<Arc<dyn DiskFile>, Failure> {
     let temp = path.with_extension("tmp");
     let file = match disk.create(&temp) {
-        // An earlier attempt failed on a full disk and left this file behind.
+        // Reuse the temporary file that an earlier attempt left behind when it failed on a full disk.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&temp),
         created => created,
     };
@@ -308,8 +310,8 @@ pub(crate) struct Start {
     pub(crate) first_index: u64,
     /// The term of the entry before `first_index`. `None` if the log was never purged.
     pub(crate) purged_term: Option<u64>,
-    /// The end of the log when this start was saved. If it is above `first_index`, the log had entries. An empty log
-    /// has then lost data.
+    /// The end of the log when this start was saved. A value above `first_index` shows that the log had entries, so
+    /// recovery treats an empty log as data loss.
     pub(crate) log_end: u64,
 }
 
@@ -365,7 +367,7 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
-    /// All entries below `flushed_end` are on disk.
+    /// Creates the record for the commit position `(term, index)`. All entries below `flushed_end` must be on disk.
     pub(crate) fn new(term: u64, index: u64, flushed_end: u64) -> Self {
         Self {
             term,

@@ -38,7 +38,8 @@ pub struct Writer {
     pub(crate) start: Start,
     pub(crate) lost: Option<LostTail>,
     pub(crate) tail: Tail,
-    /// The terms of the entries in the files. The shared state may already reflect a truncation that the files do not.
+    /// The terms of the entries in the files. They can differ from the terms in the shared state, which reflects a
+    /// truncation before the files do.
     pub(crate) terms: TermRuns,
     pub(crate) next_segment_id: u64,
     /// All entries below this index are synced. Each frame stores this value, so that recovery can distinguish a
@@ -115,7 +116,8 @@ impl Writer {
         if flushed.as_ref().is_err_and(|failure| !failure.waits_for_space()) {
             return flushed;
         }
-        // Deleting files may make space for the commands that wait for it.
+        // Delete purged files even if the flush lacked space, because that may free the space that the waiting commands
+        // need.
         let frees_space = self.has_purged_files();
         self.unlink_purged()?;
         flushed?;
@@ -175,11 +177,12 @@ impl Writer {
     }
 
     fn append(&mut self, entries: &[StoredEntry]) -> Result<(), Failure> {
-        // If the disk was full at the last attempt, the first entries are already staged.
+        // Skip the entries that are already staged (buffered). There are some if the disk became full during the last
+        // attempt of this append.
         let staged = entries.partition_point(|entry| entry.index < self.tail.end.index);
         let entries = &entries[staged..];
         if let Some(first) = entries.first().filter(|first| first.index != self.tail.end.index) {
-            // Only an empty log can skip indexes. It then starts at this entry.
+            // The first entry skips indexes, which only an empty log allows. Restart the log at this entry.
             self.flush_staged()?;
             self.restart(Start {
                 first_index: first.index,
@@ -191,8 +194,8 @@ impl Writer {
             let is_full = self
                 .tail
                 .is_full_for(entry.bytes.len(), self.options.segment_bytes);
-            // If `must_roll` is already set, the disk was full at the last attempt. The next attempt follows after all
-            // waiting commands.
+            // Try to start a new segment, unless `must_roll` is already set. That flag means that the disk was full at
+            // the last attempt, and the next attempt follows after all waiting commands.
             if is_full && !self.must_roll {
                 self.flush_staged()?;
                 self.must_roll = true;

@@ -1,5 +1,5 @@
 //! Picks out the messages of one client that concern `JetStream`: messages for streams, acknowledgements and requests.
-//! Those that arrive together are submitted together.
+//! Messages that arrive together are submitted together.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use crate::nats::op::{self, Limits, Op};
 pub(in crate::nats) struct Ingress {
     pub jetstream: Arc<JetStream>,
     publisher: Publisher,
-    /// Whether this node has caught up with the leader since the last read.
+    /// Whether this node has caught up with the leader since the last read from the client's socket.
     has_caught_up: bool,
-    /// A request that follows the publisher's records.
+    /// An API request that must be queued after the records that the publisher has collected.
     call: Option<Call>,
-    /// Ends when the last request that defines or deletes a stream is answered.
+    /// Completes when the client's last request that defines or deletes a stream is answered.
     routing: Option<oneshot::Receiver<()>>,
-    /// `None` until the client first uses `JetStream`.
+    /// The queue to this connection's pipeline task. `None` until the client first uses `JetStream`.
     steps: Option<mpsc::Sender<QueuedRequest>>,
 }
 
@@ -51,12 +51,14 @@ impl Ingress {
         self.publisher.session()
     }
 
-    /// Returns what a message to `subject` must wait for before it is routed: a request that may change its stream.
+    /// If an unanswered request may change which stream stores `subject`, returns a receiver that completes with the
+    /// answer. A message to `subject` must wait for it before being routed.
     pub(in crate::nats) fn routing_of(&mut self, subject: &str) -> Option<oneshot::Receiver<()>> {
         self.routing.take_if(|_| !subject.starts_with("$JS.API."))
     }
 
-    /// Takes a message if it concerns `JetStream`. The caller must then call [`Self::submit`] if [`Self::is_full`].
+    /// Handles a message if it concerns `JetStream`, and returns whether it does. Afterwards, the caller must call
+    /// [`Self::submit`] if [`Self::is_full`] returns true.
     pub(in crate::nats) fn take(&mut self, message: &Allowed<'_>) -> bool {
         let jetstream = &self.jetstream;
         let answer =
@@ -71,7 +73,8 @@ impl Ingress {
             call.needs_newer =
                 wiber_broker::jetstream::needs_newer_api(&message.body[..message.header_bytes]);
         } else if let Some(delivery) = rest.strip_prefix("ACK.").and_then(AckSubject::parse) {
-            // The reply to `+NXT` is the next message.
+            // `+NXT` acknowledges and also pulls the next message. Its reply subject is for that message, so send no
+            // answer to the acknowledgement.
             let pull = message.payload().strip_prefix(b"+NXT");
             let ack = Message {
                 reply: pull.map_or(message.reply, |_| ""),
@@ -95,7 +98,7 @@ impl Ingress {
         self.call.is_some() || self.publisher.is_full()
     }
 
-    /// Passes the collected messages on. Waits while too many earlier ones have no result yet.
+    /// Passes the collected messages to the pipeline task. Waits while too many earlier messages have no result yet.
     pub(in crate::nats) async fn submit(&mut self) {
         let jetstream = &self.jetstream;
         let answer =
@@ -112,24 +115,25 @@ impl Ingress {
 
     async fn pass(&mut self, step: QueuedRequest) {
         let start = || pipeline::start(self.jetstream.clone(), self.publisher.session().clone());
-        // The pipeline ends before its sender only when the node stops.
+        // Ignore a send error, which occurs only when the node stops.
         drop(self.steps.get_or_insert_with(start).send(step).await);
     }
 
-    /// Submits the rest of one read from the client.
+    /// Submits the remaining collected messages, at the end of one read from the client's socket.
     pub(in crate::nats) async fn end_read(&mut self) {
         self.has_caught_up = false;
         self.submit().await;
     }
 
-    /// Waits for the streams that were created before the last read, perhaps through another node. Without this wait,
-    /// the first message to a new stream could get "no responders". Gives up quickly, because core NATS needs no leader.
+    /// Waits until this node knows the streams that were created before the last read from the client, perhaps through
+    /// another node. Without this wait, the first message to a new stream could get "no responders". Gives up quickly,
+    /// because core NATS must work without a leader.
     pub(in crate::nats) async fn catch_up(&mut self) {
         if std::mem::replace(&mut self.has_caught_up, true) {
             return;
         }
         self.submit().await;
-        // Without a leader, the message is treated like any other that nobody answers.
+        // Ignore an error. Without a leader, the message is treated like any other message that has no responder.
         drop(self.session().streams(Instant::now()).await);
     }
 }

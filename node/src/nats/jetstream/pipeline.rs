@@ -1,8 +1,9 @@
 //! Submits the records of one connection in order, and answers its records and requests in order. So a request sees the
-//! effect of the client's earlier messages and acknowledgements. Later messages and acknowledgements wait for the request
-//! (`order.rs`).
+//! effect of the client's earlier messages and acknowledgements. Later messages and acknowledgements wait for the
+//! request (`order.rs`).
 //!
-//! The task outlives the connection: the steps in its queues are still submitted after the client has left.
+//! A *step* is one queued item: a batch of records, or an API request. The task outlives the connection: the steps in
+//! its queues are still submitted after the client has left.
 
 mod intake;
 mod order;
@@ -28,7 +29,8 @@ use super::{
     api::{Call, CallStage},
 };
 
-/// Maximum number of steps in each of the two queues. While they are full, the node does not read from the client.
+/// Maximum number of batches and API requests in each of the pipeline's two queues. While the queues are full, the node
+/// does not read from the client.
 const QUEUED_STEPS: usize = 64;
 
 pub(super) enum QueuedRequest {
@@ -36,11 +38,12 @@ pub(super) enum QueuedRequest {
     Call(Call),
 }
 
-/// A step that waits for its answer.
+/// A submitted batch or an API request that waits for its answer.
 enum Started {
-    /// The sender is dropped when the batch has its result.
+    /// A submitted batch. Its `oneshot::Sender` is dropped to signal that the batch has its result.
     Batch(Submitted, oneshot::Sender<()>),
-    /// The sender is dropped when the call is answered. Later steps wait for that.
+    /// An API request. Its `oneshot::Sender` is dropped to signal that the request is answered. Later steps wait for
+    /// that signal.
     Call(Call, Option<oneshot::Sender<()>>),
 }
 
@@ -63,7 +66,7 @@ async fn submit(
     mut steps: RequestQueue,
     started: mpsc::Sender<Started>,
 ) {
-    // The steps of a queue share one wait for a leader. Otherwise their waits would add up.
+    // All queued steps share one deadline for finding a leader. Otherwise their waits would add up.
     let mut missed_deadline = None;
     let mut unanswered = Unanswered::default();
     while let Some(step) = steps.next().await {

@@ -49,8 +49,8 @@ impl Router {
         self.sink.push_message(message, None, None);
     }
 
-    /// Returns how much waits for the receivers of `subject` on this node, or `None` if there is none. The quickest
-    /// subscriber counts, so a slow observer with a wildcard pauses no consumer.
+    /// Returns how many bytes wait to be sent to the receivers of `subject` on this node, or `None` if there is no
+    /// receiver. The smallest backlog counts, so that a slow observer with a wildcard pauses no consumer.
     pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
         let all = self.subscribers.matching(subject).flatten();
         let parties = all
@@ -82,15 +82,17 @@ impl Router {
         self.subscribers.literal(subject)?.get(queue)
     }
 
-    /// Returns whether a client of any node, or a stream, takes exactly this subject in this queue group.
+    /// Returns whether exactly this subject, in this queue group, has a receiver: a subscribed client on any node, or a
+    /// stream that stores the subject.
     pub(in crate::nats) fn is_bound(&self, subject: &str, queue: &str) -> bool {
         self.exactly(subject, queue).is_some() || (queue.is_empty() && self.stored.literal(subject).is_some())
     }
 
-    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` unless this node is the one to deliver.
+    /// Like [`Self::backlog_of`], for a push consumer. Returns `None` unless this node is the one that must deliver.
     ///
-    /// Each node serves its own members of a queue group. Plain subscribers all get every message, so only one node serves
-    /// a consumer that `is_shared` by the nodes, which keeps the order.
+    /// With a queue group, each node delivers to its own members of the group. Without a queue group, every subscriber
+    /// gets every message. Then, if all nodes know the consumer (`is_shared`), only one node delivers, which keeps the
+    /// messages in order.
     pub(in crate::nats) fn backlog_of_push(
         &self,
         subject: &str,

@@ -16,9 +16,9 @@ use crate::nats::op::Message;
 #[derive(Default)]
 struct Receivers<'a> {
     clients: Vec<Key>,
-    /// Each node, with the queue groups that it must serve.
+    /// Each node that gets the message, with the queue groups in which that node must choose a member.
     nodes: Vec<(RaftId, Vec<&'a str>)>,
-    /// Whether at least one receiver is not an observer.
+    /// Whether at least one receiver is a real subscriber, rather than an observer that only gets copies.
     is_wanted: bool,
 }
 
@@ -41,8 +41,9 @@ pub(super) enum Sender {
 }
 
 impl Router {
-    /// Delivers a client's message on this node, and sends it to the other nodes that want it. A queue group gets it
-    /// once in the cluster, and each member with the same chance. Returns whether anybody wants the message.
+    /// Delivers a client's message on this node, and sends it to the other nodes that want it. In each queue group, one
+    /// member in the whole cluster gets the message, and all members have the same chance. Returns whether anybody
+    /// wants the message.
     pub(in crate::nats) fn publish(
         &mut self,
         from: ConnectionId,
@@ -80,7 +81,8 @@ impl Router {
         self.route(message.subject, message, Sender::Anybody);
     }
 
-    /// Finding the receivers is work even if there are none. Testing a pattern takes as long as copying about 64 bytes.
+    /// Adds the cost of looking up a message's receivers to the work counter, even if there are no receivers. Testing a
+    /// pattern takes as long as copying about 64 bytes.
     fn count_lookup(&mut self) {
         self.work_bytes += 64 * self.subscribers.lookup_steps();
     }
@@ -189,15 +191,16 @@ impl Router {
             match clients_in(queue).choose(&mut runtime::rng()) {
                 Some(client) => clients.push(client.clone()),
                 None if queue.starts_with(OBSERVER) => {}
-                // The last member left while the message was on its way.
+                // Count the message as dropped: the queue group's last member on this node left while the message was
+                // on its way.
                 None => count(&self.counters.nats_dropped),
             }
         }
         self.deliver(&clients, message, self.memory.share(message.body).as_ref());
     }
 
-    /// Passes the subscribers of `subject` without a queue group to `plain`, and returns the others by group. One group may subscribe
-    /// to several patterns.
+    /// Finds the subscribers of `subject`. Passes those without a queue group to `plain`, and returns the others by
+    /// queue group. One group may appear under several patterns.
     pub(super) fn visit_plain<'a>(
         &'a self,
         subject: &str,

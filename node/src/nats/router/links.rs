@@ -1,4 +1,5 @@
-//! The connections on which this node sends to the other nodes, and what it tells them about its clients.
+//! The connections on which this node sends to the other nodes. This node also announces its clients' subscriptions on
+//! them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,13 +8,15 @@ use wiber_protocol::{ids::RaftId, pattern::Pattern};
 use super::{ConnectionId, Router, Subscribers};
 use crate::nats::outbox::Outbox;
 
-/// Messages for another node are dropped while its backlog exceeds this size. Changes of subscriptions must not be dropped,
-/// so at twice this size the connection is closed, and the next connection resends all subscriptions.
+/// Maximum number of bytes that may wait to be sent to another node. Above this size, messages for that node are
+/// dropped. Changes of subscriptions must not be dropped, so at twice this size the connection is closed, and the next
+/// connection resends all subscriptions.
 pub(super) const MAX_NODE_BACKLOG: usize = 32 << 20;
 
 pub(super) struct Link {
     pub outbox: Arc<Outbox>,
-    /// Whether the node knows the operations `TO`, `WEIGHT` and `NODE`, and takes larger messages than a client may send.
+    /// Whether the other node supports the operations `TO`, `WEIGHT` and `NODE`. The next field is the size of the largest
+    /// message body that the node accepts, which may be more than a client may send.
     pub is_extended: bool,
     pub max_body_bytes: usize,
 }
@@ -106,7 +109,7 @@ impl Router {
         outbox
     }
 
-    /// Tells the other nodes about this one, now and on each new connection.
+    /// Sends this node's description (`json`) to the other nodes, now and on each new connection.
     pub(in crate::nats) fn set_presence(&mut self, json: &str) {
         let line = format!("NODE {json}\r\n");
         if line != self.links.presence {

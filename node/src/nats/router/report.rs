@@ -6,18 +6,18 @@ use serde::Serialize;
 
 use super::{Connection, ConnectionId, RemoteEnd, Router};
 
-/// Who a client is.
+/// The details that identify a client.
 #[derive(Clone)]
 pub(in crate::nats) struct Profile {
     pub address: SocketAddr,
     pub is_websocket: bool,
-    /// The cluster time of its arrival, in microseconds since the Unix epoch.
+    /// The cluster time at which the client connected, in microseconds since the Unix epoch.
     pub start_us: i64,
-    /// The fields of its `CONNECT` that describe it, and its user.
+    /// The client's user, and the descriptive fields of its `CONNECT`.
     pub labels: Vec<(&'static str, String)>,
 }
 
-/// The messages from and to clients.
+/// Counts of the messages from and to clients.
 #[derive(Clone, Copy, Default, Serialize)]
 pub(in crate::nats) struct Traffic {
     pub in_msgs: u64,
@@ -76,7 +76,7 @@ impl Router {
         })
     }
 
-    /// Returns the traffic of all clients since the node's start, and their number.
+    /// Returns `(total traffic, number)` of all clients since the node's start.
     pub(in crate::nats) fn totals(&self) -> (Traffic, u64) {
         self.clients().fold(self.past, |(traffic, count), client| {
             (traffic + client.traffic, count + 1)

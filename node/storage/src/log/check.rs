@@ -63,8 +63,8 @@ impl Log {
             .find_map(|segment| segment.suspicion.clone())
     }
 
-    /// Marks the segment with the entry `index` as suspect, unless a truncation or purge after `generation` explains the
-    /// error. Returns the error for the reader.
+    /// Marks the segment with the entry `index` as suspect (possibly damaged), and returns the error for the reader.
+    /// Marks nothing if the log was truncated or purged after `generation`, because that explains the error.
     pub(super) fn suspect(&self, generation: u64, index: u64, error: io::Error) -> io::Error {
         let newly_suspect = {
             let state = &mut self.inner.shared.lock().state;
@@ -114,7 +114,7 @@ impl Log {
     fn check(&self, segment: &Segment, from: u64, max_bytes: usize) -> io::Result<(u64, u64)> {
         let path = segment_path(&self.inner.dir, segment.base_index);
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-        // A handle that is open already would not notice a deleted file.
+        // Open the file anew, because a handle that is already open would not notice that the file was deleted.
         let file = self.inner.disk.open(&path).map_err(named)?;
         let mut header = [0; SEGMENT_HEADER_BYTES];
         file.read_at(&mut header, 0).map_err(named)?;
@@ -130,7 +130,7 @@ impl Log {
         )?;
         let bytes = entries.iter().map(|entry| entry.bytes.len() as u64).sum();
         let next = from + entries.len() as u64;
-        // The next check must read the disk, not the cache.
+        // Drop the checked range from the page cache, so that the next check reads it from the disk.
         let end = segment.nearest(next).1;
         file.forget_cached(
             range.position,
@@ -171,7 +171,7 @@ impl Log {
             let known = state.segments.iter_mut().find(|known| known.id == segment.id);
             if let Some(known) = known.filter(|_| is_current) {
                 known.suspicion = None;
-                // The new points of the sparse index let readers skip damage in purged entries.
+                // Add the scan's points to the sparse index, so that readers can skip damage in purged entries.
                 known.add_points_of(&scanned);
             }
         }
@@ -230,7 +230,8 @@ impl Writer {
         is_written.store(true, Ordering::SeqCst);
         self.shared.open_files.forget(segment.id);
         if segment.id == self.tail.id {
-            // The tail keeps a copy of the file's last block, which may have been read with the damage.
+            // Reopen the newest segment, because `Tail` keeps a copy of the file's last block, and that copy may
+            // contain the damage.
             self.tail = Tail::reopen(&*self.disk, &self.dir, &segment, self.tail.end)?;
         }
         Ok(())

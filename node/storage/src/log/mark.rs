@@ -1,4 +1,4 @@
-//! Marks, with which two nodes compare their logs without sending entries.
+//! Provides *marks*: hashes of the log up to an index, with which two nodes compare their logs without sending entries.
 
 use std::io;
 
@@ -17,7 +17,8 @@ impl Log {
             let (generation, segment) = self.segment_for_mark(index);
             let mark = match segment {
                 Some(segment) => match self.read_mark(index, &segment) {
-                    // A purged entry is not repaired.
+                    // Return no mark instead of an error if the entry is purged, because damage to a purged entry is
+                    // never repaired.
                     Err(_) if self.purged().is_some_and(|(_, purged)| index <= purged) => Ok(None),
                     read => read.map_err(|error| self.suspect(generation, index, error)),
                 },
@@ -30,8 +31,9 @@ impl Log {
         }
     }
 
-    /// Makes the log continue the chain of hashes of another log. This has an effect only if the next purge deletes all
-    /// entries and ends at the entry of `mark`, as after a snapshot. Then the two logs can be compared.
+    /// Makes the log continue the chain of hashes of another log, so that the two logs can still be compared. This has
+    /// an effect only if the next purge deletes all entries and ends at the entry of `mark`, as it does after a
+    /// snapshot.
     ///
     /// If the process ends before the purge is on disk, the log starts a chain of its own instead.
     pub fn continue_chain(&self, mark: Mark) {
@@ -43,7 +45,8 @@ impl Log {
         let state = &locked.state;
         let is_kept = index.saturating_add(1) >= state.first_index;
         let is_flushed = state.flushed_index().is_some_and(|flushed| index <= flushed);
-        // The header of a segment contains the mark of the entry before the segment.
+        // If the entry is just before the first segment, use that segment: its header contains the mark of the entry
+        // before it.
         let segment = match position_of(&state.segments, index) {
             Some(at) => state.segments.get(at),
             None => state
@@ -65,7 +68,8 @@ impl Log {
                 hash: header.prefix_hash,
                 entry_crc: None,
             };
-            // A log that was emptied has no hash over the entries before its start.
+            // Return no mark for an entry before the start of the hash chain. A log that was emptied has no hash over
+            // its earlier entries.
             return Ok(Some(mark).filter(|mark| mark.from <= index));
         }
         let path = segment_path(&self.inner.dir, segment.base_index);

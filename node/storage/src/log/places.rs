@@ -21,7 +21,7 @@ pub struct FramePosition {
 }
 
 impl Log {
-    /// Returns the places of consecutive, flushed entries. May block.
+    /// Returns the file positions of `entries`, which must be consecutive and flushed. May block.
     pub fn places_of(&self, entries: &[StoredEntry]) -> io::Result<Vec<FramePosition>> {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return Ok(Vec::new());

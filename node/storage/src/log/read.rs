@@ -65,7 +65,7 @@ impl Log {
             if part.is_empty() {
                 return Ok(entries);
             }
-            // The first entry is returned even if it exceeds the limit.
+            // Add entries up to the byte limit. The first entry is added even if it exceeds the limit.
             for entry in part {
                 if !entries.is_empty() && entry.bytes.len() > left_bytes {
                     return Ok(entries);

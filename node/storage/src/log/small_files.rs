@@ -1,7 +1,8 @@
-//! Finds damage in the vote, the log's start, the commit position and the summaries, and rewrites them from memory.
+//! Finds damage in the small files: the vote, the log's start, the commit position and the segment summaries. Rewrites
+//! damaged files from memory.
 //!
-//! The caller's thread reads each file from disk into the page cache. The writer then checks the cached content, because
-//! only the writer knows what the file must contain at that moment.
+//! The caller's thread reads each file from disk into the page cache. The writer then checks the cached content,
+//! because only the writer knows what the file must contain at that moment.
 
 use std::{path::Path, sync::Arc};
 
@@ -82,7 +83,7 @@ impl Writer {
         if summary::pairs(&*self.disk, &self.dir, &segment).is_some() {
             return None;
         }
-        // The log can be opened without a summary, so a failed write is not reported as lasting damage.
+        // Rewrite the summary. If that fails, report no damage, because the log can be opened without a summary.
         (self.summarise(&segment) && !segment.lacks_summary)
             .then(|| FileDamage::Repaired(summary::path(&self.dir, segment.base_index)))
     }

@@ -17,11 +17,11 @@ pub struct Reserved {
     pub spare_bytes: u64,
     /// The disk counts as full while less reserved space than this is left.
     pub wanted_bytes: u64,
-    /// The part of `wanted_bytes` that copies may still use.
+    /// The part of `wanted_bytes` that is still available for the entries that cleaning copies.
     pub unspent_bytes: u64,
     /// The space that the largest step of cleaning needs.
     pub step_bytes: u64,
-    /// The size of the copies for which no file was deleted yet.
+    /// The size of the entries that cleaning has copied, but whose original files are not deleted yet.
     pub copied_bytes: u64,
 }
 
@@ -52,8 +52,8 @@ impl Log {
         self.inner.shared.lock().demand.extra_bytes = bytes;
     }
 
-    /// Also keeps `bytes` reserved for entries that are announced with [`Self::note_copy`]. If space `is_scarce`, the log
-    /// reserves hardly more than it needs.
+    /// Keeps a further `bytes` reserved for copies of old entries, which are announced with [`Self::note_copy`]. If
+    /// disk space `is_scarce`, the log reserves hardly more than it needs.
     pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
         let purged_bytes = self.purged_bytes();
         let mut locked = self.inner.shared.lock();
@@ -66,7 +66,8 @@ impl Log {
         }
     }
 
-    /// Notes that the next `bytes` bytes are copies. Once they are written, the same amount of old files can be deleted.
+    /// Announces that the next `bytes` bytes to be appended are copies of old entries. Once the copies are written, the
+    /// same amount of old files can be deleted.
     pub fn note_copy(&self, bytes: u64) {
         self.inner.shared.lock().demand.copied_bytes += bytes;
     }

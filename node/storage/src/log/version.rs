@@ -39,7 +39,8 @@ impl Writer {
         // Write both slots, so that damage to one slot does not bring the old version back.
         self.save_start(self.start)?;
         self.save_start(self.start)?;
-        // The successor of an empty segment would have the same file name.
+        // Start a new segment with the new version, unless the current segment is empty. The successor of an empty
+        // segment would have the same file name.
         if before < version && self.tail.len_bytes() > SEGMENT_HEADER_BYTES as u64 {
             self.roll()?;
         }

@@ -17,7 +17,7 @@ use crate::{
     vote::{Committed, Start},
 };
 
-/// What the other files of a log say about its segments.
+/// Checks a log's segments against what its other files say: the log's start, the commit position and the vote.
 pub(super) struct Examiner<'a> {
     pub(super) dir: &'a Path,
     pub(super) disk: &'a dyn Disk,
@@ -45,7 +45,8 @@ pub(super) struct Examined {
     /// The size of the incomplete frames after the last valid frame, in bytes. 0 if only preallocated zeros follow.
     pub(super) cut_bytes: u64,
     pub(super) lost: Option<LostTail>,
-    /// The positions of the sealed segments that were scanned.
+    /// The indexes into the list of segments of the sealed segments that had to be scanned, because they have no usable
+    /// summary.
     pub(super) unsummarised: Vec<usize>,
 }
 
@@ -94,8 +95,9 @@ impl Examiner<'_> {
             }
             let scanned = scan_frames(&mut window, &mut segment, &mut terms, self.start.first_index);
             let scanned = scanned.map_err(io("read", window.path()))?;
-            // This segment was flushed before the next one was created, so it must contain all entries below `next`.
-            // There is no `next` if a crash interrupted the emptying of the log: the old entries are then not needed.
+            // Check that this segment contains all entries up to the start of the next one, because it was flushed
+            // before the next one was created. Ignore a torn next segment if a crash interrupted the emptying of the
+            // log: the old entries are then not needed.
             let torn = torn
                 .map(|torn| torn.base)
                 .filter(|base| *base != self.start.first_index);

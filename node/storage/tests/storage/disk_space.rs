@@ -69,7 +69,7 @@ fn the_extra_reserve_survives_a_full_disk_and_moves_into_new_segments() {
     assert_eq!(driven.read_all(), entries(0..next + 150, 1, 500));
 }
 
-/// Regression: a node that was restarted on a full disk ended, because Linux refuses to reserve 0 bytes.
+/// A node that restarts on a full disk reserves 0 bytes. That must succeed, although Linux refuses such a request.
 #[test]
 fn a_file_can_reserve_no_space() {
     let dir = tempfile::tempdir().unwrap();
@@ -105,8 +105,8 @@ fn a_full_segment_is_used_on_while_there_is_no_space_for_a_new_one() {
     assert_eq!(driven.read_all(), entries(0..14, 1, 500));
 }
 
-/// Regression: after a restart on a full disk, a node refused even the first entry of a new leader, so strong reads
-/// failed.
+/// After a restart on a full disk, a node must still accept the first entry of a new leader. Otherwise strong reads
+/// would fail.
 #[test]
 fn a_log_finds_its_reserved_space_again_after_a_restart_on_a_full_disk() {
     let disk = MemoryDisk::new();
@@ -124,7 +124,7 @@ fn a_log_finds_its_reserved_space_again_after_a_restart_on_a_full_disk() {
     assert_eq!(driven.log.failed(), None);
 }
 
-/// Regression: a node with a full disk failed when it installed a snapshot that was newer than its log.
+/// A node with a full disk must be able to install a snapshot that is newer than its log.
 #[test]
 fn a_log_that_is_emptied_on_a_full_disk_continues_without_reserved_space() {
     let disk = MemoryDisk::new();
@@ -142,8 +142,8 @@ fn a_log_that_is_emptied_on_a_full_disk_continues_without_reserved_space() {
     assert_eq!(driven.read_all(), entries(100..102, 2, 500));
 }
 
-/// Regression: if the disk and the last segment were full, a node failed to install a snapshot that was newer than its
-/// log, because it created the new segment twice.
+/// Installing a snapshot that is newer than the log must create the new segment only once, even if both the disk and
+/// the last segment are full.
 #[test]
 fn emptying_a_log_also_replaces_a_full_segment() {
     let disk = MemoryDisk::new();
@@ -222,7 +222,8 @@ fn full_copy_on_write_disk(observer: Arc<RecordingObserver>) -> (MemoryDisk, Dri
     (disk, driven)
 }
 
-/// Regression: on btrfs, a node ended when the disk was full, because the log could not overwrite its reserved space.
+/// On a full btrfs disk, the log may be unable to overwrite its reserved space. The log must then wait instead of
+/// failing.
 #[test]
 fn a_log_that_cannot_overwrite_waits_for_free_space() {
     let observer = Arc::new(RecordingObserver::default());

@@ -47,8 +47,8 @@ fn after_a_failed_sync_nothing_is_acknowledged_again() {
     );
 }
 
-/// Regression: after a failed sync, the header of a new segment was never written to disk. Entries that were
-/// acknowledged later in this segment were lost after a restart.
+/// If the first sync of a new segment fails, its header must be written again after the restart. Otherwise entries that
+/// are later acknowledged in this segment would be lost.
 #[test]
 fn a_segment_whose_first_sync_failed_is_complete_after_a_restart_and_a_power_failure() {
     for seed in 0..20 {

@@ -216,7 +216,8 @@ fn a_read_detects_a_flipped_byte_and_reports_its_position() {
     );
 }
 
-/// On ext4 and XFS, the writer bypasses the page cache that the readers use.
+/// On ext4 and XFS, the writer bypasses the page cache that the readers use. The readers must still see every flushed
+/// entry.
 #[test]
 fn an_entry_is_readable_from_its_file_while_later_ones_are_written_to_the_same_block() {
     const ENTRIES: u64 = 600;

@@ -51,7 +51,8 @@ fn most_small_flushes_do_not_change_the_file_size() {
     assert_eq!(driven.read_all().len(), 101);
 }
 
-/// Regression: a restart cut off the zeros and thereby freed the reserved space, which another process then took.
+/// A restart must keep the zeros. Cutting them off would free the reserved space, which another process could then
+/// take.
 #[test]
 fn a_restart_does_not_truncate_a_segment_that_ends_with_zeros() {
     let disk = MemoryDisk::new();

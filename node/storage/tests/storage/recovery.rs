@@ -332,7 +332,8 @@ fn the_recovered_commit_position_is_never_beyond_the_log() {
     let disk = MemoryDisk::new();
     let mut driven = Driven::open(&disk, options(1 << 20, 0)).unwrap();
     driven.store(entries(0..3, 1, 100));
-    // The other nodes have committed entries that this node has not written yet.
+    // Save a commit position beyond the log's end, as if the other nodes had committed entries that this node has not
+    // written yet.
     driven.log.save_committed(2, 5);
     driven.turn();
     let recovered = |files| {

@@ -1,4 +1,5 @@
-//! Tests the repair of damaged segments with the entries of another copy, and the memory of a lost tail.
+//! Tests the repair of damaged segments with the entries of another copy, and that a log keeps reporting entries that
+//! it has lost from its end.
 
 use std::{path::Path, sync::Arc};
 
@@ -224,7 +225,8 @@ fn a_closed_log_gives_its_intact_entries_to_another_copy() {
     assert_eq!(read(5..9), entries(5..6, 1, 100));
 }
 
-/// Regression: a flipped bit in the last entry passed for an interrupted write, and the message was lost.
+/// A flipped bit in the last entry looks like an interrupted write. The removal must be reported, or the message would
+/// be lost silently.
 #[test]
 fn a_removed_tail_is_reported_until_it_is_settled() {
     let files = flushed_one_by_one(3, 1 << 20);

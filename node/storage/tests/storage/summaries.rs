@@ -1,4 +1,5 @@
-//! Tests that opening and reading cost what they need, and that a summary never hides a change.
+//! Tests that opening and reading a log read no more bytes than necessary, and that a segment's summary never hides a
+//! change of the segment.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! One request for a consumer's messages. The subscription of a push consumer is a request without an end.
+//! One request for a consumer's messages. The subscription of a push consumer is treated as a request that never ends.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use wiber_broker::{
 use super::PullRequest;
 use crate::nats::{op::Message, router::Router};
 
-/// A pull ends this much before its client stops listening, so that no message arrives too late.
+/// A pull expires this long before its client stops listening, so that no message arrives too late.
 const EARLY: Duration = Duration::from_millis(5);
 /// The minimum heartbeat interval. Shorter intervals are raised to this value.
 const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(10);
-/// With flow control, the client must confirm each time that it has handled this many bytes. Deliveries pause at twice
-/// as many.
+/// With flow control, the client must send a confirmation each time that it has handled this many bytes. Deliveries
+/// pause when twice this many bytes are unconfirmed.
 const FLOW_BYTES: usize = 1 << 20;
 
-/// How much a request can still receive.
+/// How many more messages and bytes a request may receive.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
     pub messages: u64,
@@ -30,7 +30,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Takes a message of this size, unless it is too large.
+    /// Subtracts a message of this size from the budget. Returns false if the message is too large.
     pub(super) fn spend(&mut self, size: impl FnOnce() -> usize) -> bool {
         if let Some(left) = &mut self.bytes {
             let Some(rest) = left.checked_sub(size()) else {
@@ -49,12 +49,13 @@ impl Budget {
 
 /// The flow control of a push consumer.
 pub(super) struct Flow {
-    /// The subject of the next confirmation is this text and `number`.
+    /// The start of the subject for flow-control confirmations. The next confirmation's subject is this prefix followed
+    /// by `number`.
     prefix: String,
     pub number: u64,
     /// The bytes that were sent and not confirmed.
     pub bytes: usize,
-    /// The part of `bytes` that an open request for a confirmation covers.
+    /// If the client has been asked for a confirmation, the part of `bytes` that this confirmation will cover.
     pub requested: Option<usize>,
 }
 
@@ -66,19 +67,20 @@ pub(super) struct Pull {
     /// first message.
     pub ends_when_empty: bool,
     pub no_wait: bool,
-    /// Whether this node has applied all that was committed when the request arrived.
+    /// Whether this node is known to have applied everything that was committed when the request arrived.
     pub is_confirmed: bool,
     /// Whether the request has got no message yet.
     pub is_fresh: bool,
     pub expires: Option<Instant>,
     /// The interval of heartbeats, and the time of the next one.
     pub heartbeat: Option<(Duration, Instant)>,
-    /// The queue group of a push consumer, which may be empty, and whether other nodes know the consumer. `None` for a pull.
+    /// For a push consumer: `(queue group, whether other nodes know the consumer)`. The queue group may be empty.
+    /// `None` for a pull.
     pub group: Option<(String, bool)>,
     pub flow: Option<Flow>,
-    /// The value of [`super::pulls::Pulls::added`] before the request.
+    /// The request's sequence number: the value of [`super::pulls::Pulls::added`] before this request was added.
     pub serial: u64,
-    /// The subjects to which the client is limited.
+    /// The user's restriction to some subjects of the stream, if there is one.
     pub limit: Option<SubjectLimit>,
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -144,7 +146,7 @@ impl Pull {
             .min()
     }
 
-    /// Returns the backlog of the receiver, or `None` if nobody listens any more.
+    /// Returns how many bytes wait to be sent to the request's client, or `None` if the client no longer listens.
     pub(super) fn backlog(&self, router: &Router) -> Option<usize> {
         match &self.group {
             Some((group, is_shared)) => router.backlog_of_push(&self.reply, group, *is_shared),
@@ -160,7 +162,7 @@ impl Pull {
         }
     }
 
-    /// Returns the subject of the confirmation for which deliveries have paused.
+    /// If flow control has paused the deliveries, returns the subject on which the client must confirm.
     pub(super) fn stalled_at(&self) -> Option<String> {
         let flow = self.flow.as_ref().filter(|flow| flow.bytes >= 2 * FLOW_BYTES)?;
         Some(format!("{}{}", flow.prefix, flow.number))
@@ -177,7 +179,7 @@ impl Pull {
         self.send(router, &message);
     }
 
-    /// Ends the request with a status that says what it did not get.
+    /// Ends the request with a status message that says how much of the request was not delivered.
     pub(super) fn end(&self, router: &mut Router, status: &str) {
         let Budget { messages, bytes } = self.budget;
         self.tell(
@@ -191,7 +193,7 @@ impl Pull {
         );
     }
 
-    /// Asks for a confirmation if enough bytes were sent.
+    /// Asks the client for a flow-control confirmation if enough bytes were sent.
     pub(super) fn control_flow(&mut self, router: &mut Router) {
         if let Some(flow) = self
             .flow

@@ -13,16 +13,17 @@ use wiber_broker::{
 use super::pull::{Budget, Pull};
 use crate::nats::{op::Message, router::Router};
 
-/// A client with a larger backlog gets no messages until it has read some.
+/// Maximum number of bytes that may wait to be sent to a client. Above this, the client gets no messages until it has
+/// read some.
 const MAX_BACKLOG: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Pulls {
-    /// The request whose turn it is comes first.
+    /// The waiting requests. The first one gets the next message.
     waiting: VecDeque<Pull>,
     /// The number of requests that were ever added.
     pub added: u64,
-    /// The number of requests in `added` that wait for messages.
+    /// How many of the requests counted in `added` were willing to wait for messages.
     added_patient: u64,
     /// Whether the consumer is deleted.
     pub is_closed: bool,
@@ -97,8 +98,8 @@ impl Pulls {
         })
     }
 
-    /// Returns how many of `count` messages the requests take. `size` returns the size of the message at a position. If
-    /// the first message fits no request, ends the requests.
+    /// Returns how many of `count` messages the waiting requests can receive. `size` returns the size of the message at
+    /// a position. If the first message is too large for every request, ends the requests.
     pub(super) fn fit(&mut self, router: &mut Router, count: usize, size: impl Fn(usize) -> usize) -> usize {
         let mut budgets: VecDeque<Budget> = self.waiting.iter().map(|pull| pull.budget).collect();
         let mut taken = 0;
@@ -118,7 +119,8 @@ impl Pulls {
         taken
     }
 
-    /// Calls `serve` with only the requests that were among the first `added` and are still waiting.
+    /// Calls `serve` with only the older requests: those that are still waiting and were among the first `added`
+    /// requests ever added.
     pub(super) fn with_first<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
         let mut later = VecDeque::new();
         if added < self.added {
@@ -129,14 +131,15 @@ impl Pulls {
         served
     }
 
-    /// Sends a message to the request whose turn it is. Returns false if no request takes it.
+    /// Sends a message to the next request in the rotation. Returns false if no request can receive it.
     pub(super) fn send(&mut self, router: &mut Router, message: &Message<'_>, now: Instant) -> bool {
         let size = message.size_bytes();
         let mut congested = 0;
         while let Some(mut pull) = self.waiting.pop_front() {
             match pull.backlog(router) {
                 None => continue,
-                // The delivery is already counted, so a slow client gets the message if no other client can take it.
+                // Skip a slow client only while other requests remain to be tried. The delivery is already counted, so
+                // a slow client must get the message if no other client can take it.
                 Some(MAX_BACKLOG..) if congested < self.waiting.len() => {
                     congested += 1;
                     self.waiting.push_back(pull);
@@ -168,7 +171,7 @@ impl Pulls {
         false
     }
 
-    /// Returns the request whose turn it is.
+    /// Returns the request that gets the next message.
     pub(super) fn first(&self) -> Option<&Pull> {
         self.waiting.front()
     }
@@ -213,7 +216,7 @@ impl Pulls {
         }
     }
 
-    /// Handles the confirmation with this number.
+    /// Handles the client's flow-control confirmation with this number.
     pub(super) fn confirm(&mut self, router: &mut Router, number: u64) {
         for pull in &mut self.waiting {
             if let Some(flow) = pull.flow.as_mut().filter(|flow| flow.number == number)
@@ -225,9 +228,9 @@ impl Pulls {
         }
     }
 
-    /// Ends the expired requests and sends the heartbeats that are due. Returns when to call it again.
+    /// Ends the expired requests and sends the heartbeats that are due. Returns when to call this method again.
     ///
-    /// `delivered` is the consumer's position for the heartbeats. Without it, they are left out.
+    /// `delivered` is the consumer's position, which the heartbeats report. If it is `None`, no heartbeats are sent.
     pub(super) fn tick(
         &mut self,
         router: &mut Router,

@@ -20,10 +20,10 @@ use crate::nats::{
     router::{Router, Watch},
 };
 
-/// The receivers of one consumer.
+/// The requests that wait on this node for one consumer's messages.
 pub(in crate::nats) struct Waiting {
     jetstream: Arc<JetStream>,
-    /// Locked before the router.
+    /// Lock order: take this lock before the router's lock.
     inner: Mutex<Inner>,
     has_timers: Notify,
 }
@@ -31,9 +31,9 @@ pub(in crate::nats) struct Waiting {
 #[derive(Default)]
 struct Inner {
     pulls: Pulls,
-    /// The configuration at the last demand.
+    /// The consumer's configuration when the broker last asked how many messages are wanted.
     config: Arc<ConsumerConfig>,
-    /// When the timers are looked at next.
+    /// When to check next for expired requests and due heartbeats.
     tick_at: Option<Instant>,
     watch: Option<Watch>,
 }
@@ -113,7 +113,8 @@ impl Waiting {
             let before = inner.pulls.len();
             inner.tick_at = inner.pulls.tick(router, Instant::now(), delivered);
             if inner.config.is_push() && inner.pulls.len() < before {
-                // The consumer must wait for the next subscriber.
+                // A push consumer has lost its subscriber. Wake the consumer's task, so that it starts to wait for the
+                // next subscriber.
                 consumer.demand_signal().notify_one();
             }
             inner.tick_at
@@ -138,7 +139,7 @@ impl Receivers for Waiting {
         self.with(|inner, router| {
             if !Arc::ptr_eq(&inner.config, config) {
                 inner.config = config.clone();
-                // The subject of a push consumer may have changed.
+                // Drop the current push subscription, because the new configuration may have another delivery subject.
                 inner.pulls.unbind();
             }
             inner.pulls.end_forbidden(router, config);

@@ -16,7 +16,7 @@ pub(in crate::nats) struct PullRequest {
     pub idle_heartbeat: u64,
     pub max_bytes: i64,
     pub no_wait: bool,
-    /// These three belong to priority groups.
+    /// This field and the next two belong to the NATS feature of priority groups.
     pub min_pending: i64,
     pub min_ack_pending: i64,
     pub id: String,

@@ -76,7 +76,7 @@ impl Case {
         self.pulls.send(&mut self.router, &message, self.start)
     }
 
-    /// Returns the control lines of messages, and the statuses.
+    /// Returns what the client has received: the control line of each message, and each status.
     fn received(&self) -> Vec<String> {
         let bytes: Vec<u8> = std::iter::from_fn(|| self.outbox.take()).flatten().collect();
         let text = String::from_utf8(bytes).unwrap();

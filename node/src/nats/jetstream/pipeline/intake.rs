@@ -10,7 +10,7 @@ use super::{QUEUED_STEPS, QueuedRequest};
 pub(super) struct RequestQueue {
     steps: mpsc::Receiver<QueuedRequest>,
     gathered: VecDeque<QueuedRequest>,
-    /// Ends when the last submitted batch has its result.
+    /// Completes when the last submitted batch has its result.
     previous: Option<oneshot::Receiver<()>>,
 }
 
@@ -44,7 +44,7 @@ impl RequestQueue {
         self.gathered.pop_front()
     }
 
-    /// The caller must drop the result when the batch is answered.
+    /// Records that a batch was submitted. The caller must drop the returned sender when the batch is answered.
     pub(super) fn note_submitted(&mut self) -> oneshot::Sender<()> {
         let (done, previous) = oneshot::channel();
         self.previous = Some(previous);

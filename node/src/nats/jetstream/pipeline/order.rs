@@ -1,5 +1,6 @@
-//! Keeps a connection's messages, acknowledgements and pulls from overtaking its earlier requests. They wait only for the
-//! requests that concern them, so the reads and writes of different streams and keys still share their round trips.
+//! Keeps a connection's messages, acknowledgements and pulls from overtaking its earlier API requests. Each waits only
+//! for the requests about the same stream or key, so the reads and writes of different streams and keys still share
+//! their round trips.
 
 use std::collections::VecDeque;
 
@@ -8,15 +9,16 @@ use wiber_broker::streams::Batch;
 
 /// The messages that a request reads or changes.
 pub(super) struct Scope {
-    /// `None` stands for all streams.
+    /// The stream's name. `None` means all streams.
     stream: Option<String>,
-    /// `None` stands for the whole stream.
+    /// The subject within the stream. `None` means the whole stream.
     subject: Option<String>,
     is_change: bool,
 }
 
 impl Scope {
-    /// `name` is the subject after `$JS.API.`. Returns `None` for a pull, which may wait for later messages.
+    /// Returns the scope of the API request whose subject after `$JS.API.` is `name`. Returns `None` for a pull: later
+    /// messages must not wait for a pull, because the pull may be waiting for them.
     pub(super) fn of(name: &str) -> Option<Self> {
         let parts: Vec<&str> = name.splitn(5, '.').collect();
         let (stream, verb) = match parts[..] {
@@ -45,7 +47,7 @@ impl Scope {
 pub(super) struct Unanswered(VecDeque<(Scope, oneshot::Receiver<()>)>);
 
 impl Unanswered {
-    /// The caller must drop the result when the request is answered.
+    /// Adds a request to the list. The caller must drop the returned sender when the request is answered.
     pub(super) fn note(&mut self, scope: Scope) -> oneshot::Sender<()> {
         self.forget_answered();
         let (done, answered) = oneshot::channel();
@@ -61,7 +63,7 @@ impl Unanswered {
         });
         let last = last.and_then(|last| self.0.drain(..=last).next_back());
         if let Some((_, answered)) = last {
-            // The sender is never used, only dropped.
+            // Ignore the result: the sender never sends, and signals the answer by being dropped.
             drop(answered.await);
         }
     }
