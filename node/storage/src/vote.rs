@@ -138,7 +138,8 @@ impl Slots {
             }
             with_context("read", &path, file.read_at(&mut bytes, at))?;
             // Pick the valid slot with the highest sequence number. If both slots hold the same record, prefer the
-            // original, which is at its sequence number's own position, over the copy.
+            // original, which is at its sequence number's own position. If only the copy is valid, it counts as the
+            // next write.
             let decoded = decode(&bytes, kind, stamp);
             *valid = decoded.is_ok().then_some(bytes);
             match decoded.map(|(sequence, payload)| ((sequence, position(sequence) == at), payload)) {
