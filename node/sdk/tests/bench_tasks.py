@@ -1,7 +1,8 @@
-"""For `./dev bench tasks`: compares two processes with one, tasks with plain handlers, and children with plain jobs.
+"""For `./dev bench tasks`: compares two processes with one, tasks with plain handlers, and children with plain
+jobs.
 
-On a private node, a worker gets a paused backlog, and is timed from the resumption to the last job's end.
-The rivals take turns.
+On a private node, a worker gets a paused backlog, and is timed from the resumption to the last job's end. The
+compared variants run alternately.
 """
 
 import os
@@ -66,7 +67,10 @@ def rate(rival: Rival, count: int) -> float:
 
 
 def family_rates(count: int) -> list[float]:
-    """In both, the worker also enqueues the jobs. The parent's time includes its second run, which lists them again."""
+    """Returns the rates of children and of plain jobs. In both cases, the worker also enqueues the jobs.
+
+    The parent's time includes its second run, which lists the children again.
+    """
     with working(typed, "--concurrency=64"):
         parent.enqueue(4).result(60)
         began = time.monotonic()

@@ -51,7 +51,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
 @pytest.fixture(params=[6, 4], ids=lambda number: f"format {number}")
 def log_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
-    """Pins the nodes that later fixtures start."""
+    """Sets the log format of the nodes that later fixtures start."""
     monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", str(request.param))
     return int(request.param)
 
@@ -77,7 +77,7 @@ def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 
 @pytest.fixture
 def new_queue(shared_node: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """An unused name of a queue on a node that tests share. `QUEUE` and `WIBER_ADDR` name both."""
+    """An unused queue name on a node that tests share. `QUEUE` is set to the name, and `WIBER_ADDR` to the node."""
     monkeypatch.setenv("WIBER_ADDR", shared_node.addresses)
     monkeypatch.setenv("QUEUE", name := f"q{os.urandom(6).hex()}")
     yield name

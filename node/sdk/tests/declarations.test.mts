@@ -71,7 +71,7 @@ test("a worker joins at the leader if it was given that address", async () => {
     socket.write("LEADER\n");
     return `${await once(socket, "data").finally(() => socket.destroy())}` === "OK leader null\n";
   };
-  // An election can spoil a round.
+  // Tolerate some failed rounds, because an election can disturb one.
   for (let [row, misses] = [0, 0]; row < 10; row++)
     if (!(await leads(await joinedAt(addresses)))) assert(++misses < 4, "the workers join at followers");
 });

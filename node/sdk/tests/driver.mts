@@ -47,7 +47,7 @@ async function produce(end: string): Promise<void> {
 
 async function steer(go: string): Promise<void> {
   await jobs.enqueue("sleep 0");
-  // The client learns the other members meanwhile.
+  // Give the client time to learn the other members.
   await sleep(1000);
   console.log("ready");
   while (!existsSync(go)) await sleep(20);
@@ -56,7 +56,7 @@ async function steer(go: string): Promise<void> {
 }
 
 async function wait(id: string): Promise<void> {
-  // The client sends its wait, and learns the other members meanwhile.
+  // Give the client time to send its wait and to learn the other members.
   setTimeout(console.log, 1_500, "ready");
   console.log(`result ${await jobs.job(id).result({ ahead: true })}`);
 }

@@ -72,7 +72,7 @@ def produce(end: Path, is_async: bool) -> None:
 
 def steer(go: Path) -> None:
     jobs.enqueue("sleep 0")
-    # The client learns the other members meanwhile.
+    # Give the client time to learn the other members.
     time.sleep(1)
     say("ready")
     while not go.exists():
@@ -82,7 +82,7 @@ def steer(go: Path) -> None:
 
 
 def wait(id: str) -> None:
-    # The client sends its wait, and learns the other members meanwhile.
+    # Give the client time to send its wait and to learn the other members.
     threading.Timer(1.5, say, ["ready"]).start()
     say("result", jobs.job(id).result(ahead=True))
 

@@ -13,7 +13,7 @@ use wiber_client::{
 
 static DEFERRED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Says so if the handler is dropped while it sleeps.
+/// A guard that prints a line if the handler is dropped while it sleeps.
 struct Sleeping<'a>(&'a str);
 
 impl Drop for Sleeping<'_> {

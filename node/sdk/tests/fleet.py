@@ -1,4 +1,4 @@
-"""One of each program that runs for months, beside nodes whose names, addresses and files a test can change."""
+"""Runs one of each long-running program, with nodes whose names, addresses and files a test can change."""
 
 import json
 import os
@@ -98,7 +98,7 @@ class Fleet:
         return closing(sqlite3.connect(self.folder / "shop.db"))
 
     def check(self, *names: str) -> None:
-        """Waits until each of these programs, or else all, has done something new."""
+        """Waits until each of these programs has made progress. Without names, waits for all programs."""
         self.wiber("status --wait 1m")
         text = os.urandom(8).hex()
         self.wiber(f"pub news {text}")

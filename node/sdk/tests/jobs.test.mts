@@ -86,7 +86,8 @@ test("jobs are searched and steered by a filter, under ten thousand waits", { sk
   assert.deepEqual([found.length, found[0]?.text, found.at(-1)?.text], [1_100, "9999", "8900"]);
   assert.equal((await queue.search({ find: "INVOICE" }))[0]?.state, "delayed");
   await assert.rejects(queue.cancelMatching({ key: undefined }), /a value for each/);
-  // On a slow machine, a step can be repeated at another node, and is then not counted.
+  // The count may be too low: on a slow machine, a part of the cancellation can be retried at another node, and is then
+  // not counted.
   assert((await queue.cancelMatching({ name: "bulk" })).count > 1_000);
   assert.equal((await queue.retryMatching({ state: "delayed" })).count, 1);
   assert.deepEqual(new Set(await ends), new Set(["JobCancelled"]));
@@ -146,7 +147,7 @@ test("a deleted queue comes back whole", async (t) => {
     () => until(async () => (await queue.schedules()).length),
   ]) {
     await run("wiber", ["topics", "delete", "q", "--yes"]);
-    // A producer that publishes trusts its last check for so long.
+    // Wait for the 100 ms for which a producer that uses `PUBLISH` trusts its last check that the queue exists.
     await sleep(100);
     await use();
     assert.match(await (await fetch(new URL("/api/queues/q", url))).text(), /"retention":"done".*"order":"key"/);

@@ -1,4 +1,4 @@
-"""The worker of `test_orders.py`. The bank's ledger is its output."""
+"""The worker of `test_orders.py`. What it prints stands for the ledger of a bank."""
 
 import os
 import random

@@ -1,4 +1,7 @@
-/** Like `relay.py`. With a verb in the place of the seconds, does what `test_outbox.py` otherwise does in Python. */
+/**
+ * Like `relay.py`. If it gets a command instead of the seconds, it performs the operation that `test_outbox.py`
+ * otherwise performs in Python.
+ */
 
 import assert from "node:assert/strict";
 import pg from "pg";

@@ -53,7 +53,10 @@ async function run(...all: Parameters<typeof start>): Promise<unknown> {
   return (await start(...all)).result(PATIENCE_MS);
 }
 
-/** Returns a queue behind a proxy. In place of the first `answer`, that runs `meanwhile` and closes the connection. */
+/**
+ * Returns a queue behind a proxy. Instead of forwarding the first `answer`, the proxy runs `meanwhile` and closes
+ * the connection.
+ */
 async function losing(t: TestContext, answer: string, meanwhile = async () => {}): Promise<Queue> {
   let isLost = false;
   const server = createServer((near) => {
@@ -68,7 +71,7 @@ async function losing(t: TestContext, answer: string, meanwhile = async () => {}
           isLost = isCut = true;
           void meanwhile().then(close);
         }
-        // The client must not learn a way around the proxy.
+        // Remove the nodes' addresses from the answer, so that the client cannot bypass the proxy.
         if (!isCut) near.write(`${text.startsWith("OK nodes ") ? text.split(" ", 3).join(" ") : text}\n`);
       });
   });
@@ -182,7 +185,7 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
       await until(async () => (await first.state()) === "running");
       if (cause === "cancel") await first.cancel();
       const second = await queue.enqueue(null, options);
-      // This job is due after the time that a handler has to stop.
+      // Wait for a delayed job, which is due only after the time that a handler gets to stop.
       await (await queue.enqueue(null, { delayMs: 6_000 })).result(PATIENCE_MS);
       isReleased = true;
       assert.equal(await second.result(PATIENCE_MS), true);
@@ -290,7 +293,7 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
       await until(() => isCleaning);
       const second = await queue.enqueue(0, { unique: "u", onDuplicate: "replace" });
       await (event === "cancel" ? first.cancel() : first.signal("go", 1));
-      // This job is due after a successor that the cancellation has released.
+      // Wait for a delayed job, so that any successor that the cancellation has released runs first.
       await (await queue.enqueue(0, { delayMs: 200 })).result(PATIENCE_MS);
       isClean = true;
       assert.equal(await second.result(PATIENCE_MS), true);

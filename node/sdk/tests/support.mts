@@ -54,7 +54,7 @@ export class Program {
     return (pattern.exec(this.output) ?? assert.fail(`no ${pattern} in ${this.output}`))[1];
   }
 
-  /** Waits until it and its children have ended. Returns its exit code or signal. */
+  /** Waits until the program and its children have ended. Returns its exit code or signal. */
   async ended(): Promise<number | string | undefined> {
     await until(
       () => this.#status !== undefined,

@@ -1,6 +1,7 @@
-"""Lists what programs can rely on in the Rust library, as facts of one line.
+"""Lists what programs can rely on in the Rust library, one fact per line.
 
-It reads the sources and compiles nothing. So it knows only the names of the types that macros define, and no auto traits.
+It reads the sources and compiles nothing. So it knows only the names of the types that macros define, and no
+auto traits.
 """
 
 import re

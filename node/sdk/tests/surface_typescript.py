@@ -1,4 +1,4 @@
-"""Lists what programs can rely on in the compiled TypeScript library, as facts of one line."""
+"""Lists what programs can rely on in the compiled TypeScript library, one fact per line."""
 
 import json
 import re
@@ -16,7 +16,9 @@ def _text(node: Node | None) -> str:
 
 
 def _forms(node: Node) -> list[str]:
-    """Returns the declaration with and without its optional parameters and keys, so that it may get further ones."""
+    """Returns the declaration with and without its optional parameters and keys, so that adding further optional
+    ones is no break.
+    """
     if node.type.endswith("_parameter") and node.child_by_field_name("pattern"):
         # The name of a parameter does not matter to a caller.
         return [form for kind in node.children_by_field_name("type") for form in _forms(kind)] or [""]

@@ -1,4 +1,4 @@
-"""A job does what the direct call does, or the library says why not."""
+"""Tests that a task's job gets the same arguments as a direct call, or else that the library says why not."""
 
 import asyncio
 import collections
@@ -172,7 +172,9 @@ def some_type(pick: random.Random, leaves: dict[Any, list[Any]], depth: int = 3)
 
 
 def some_call(pick: random.Random, leaves: dict[Any, list[Any]]) -> tuple[Any, list[Any], dict[str, Any]]:
-    """Returns a function that gives back what it or its decorator has got, and arguments for it."""
+    """Returns a function that returns the arguments that it or its decorator received, and arguments to call it
+    with.
+    """
     kinds: list[Any] = pick.choices(
         [Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD, Kind.KEYWORD_ONLY], [1, 4, 1], k=3
     )

@@ -1,4 +1,4 @@
-"""Where steps meet refusals, parents meet dead children, and unique names meet handlers that do not stop."""
+"""Tests refused steps, parents with dead children, and unique names with handlers that do not stop."""
 
 import asyncio
 import contextlib
@@ -217,7 +217,7 @@ def test_a_handler_keeps_its_unique_name(new_queue: str, cause: str, monkeypatch
         if cause == "cancel":
             first.cancel()
         second = queue.enqueue(0, unique="u", on_duplicate="replace")
-        # This job is due after the first one's deadline.
+        # Wait for a delayed job, which is due only after the first job's deadline.
         queue.enqueue(0, delay=4).result(PATIENCE)
         release.set()
         assert second.result(PATIENCE) is True
@@ -254,7 +254,7 @@ def test_a_sleeper_keeps_its_unique_name_until_its_handler_has_ended(queue: wibe
             first.cancel()
         else:
             first.signal("go", 2)
-        # This job is due after a successor that the cancellation has released.
+        # Wait for a delayed job, so that any successor that the cancellation has released runs first.
         queue.enqueue(delay=0.2).result(PATIENCE)
         cleaned.set()
         assert second.result(PATIENCE) is True

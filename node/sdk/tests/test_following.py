@@ -1,4 +1,4 @@
-"""Programs that run for months follow the changes of docs/following.md, or end with an error."""
+"""Long-running programs adapt to the changes that docs/following.md lists, or end with an error."""
 
 import os
 import re
@@ -39,7 +39,7 @@ def secure(fleet: Fleet) -> dict[str, object]:
 
 
 def admit_new_cluster(fleet: Fleet) -> None:
-    """Does what the writer and the relay ask for."""
+    """Takes the manual steps that the writer and the relay ask for before they accept a new cluster."""
     wait_for("the advice", lambda: "another place" in "".join(fleet.programs["writer"].said("wiber:")))
     (fleet.folder / "place").rename(fleet.folder / os.urandom(4).hex())
     with fleet.database() as database, database:
@@ -132,7 +132,7 @@ def test_programs_without_a_login_end_when_tls_is_required(fleet: Fleet) -> None
     fleet.launch()
     fleet.stop()
     secure(fleet)
-    # One address stays silent.
+    # Start only two nodes, so that one address does not answer.
     fleet.start(*"ab")
     assert {name: fleet.programs[name].await_end() for name in WORKERS} == dict.fromkeys(WORKERS, 1)
     assert fleet.programs["writer"].await_end() == 1

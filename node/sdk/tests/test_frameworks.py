@@ -1,4 +1,6 @@
-"""The Python library in the servers and tools that people use. `./dev frameworks` also runs the dearer ones."""
+"""The Python library in the servers and tools that people use. `./dev frameworks` also runs the more expensive
+tests.
+"""
 
 import json
 import os
@@ -190,7 +192,7 @@ UWSGI = (
 )
 def test_a_program_passes_its_checks(code: str, command: str, start: Start, tmp_path: Path) -> None:
     (tmp_path / "app.py").write_text(code)
-    # A name takes the way through the resolver.
+    # Use a host name, so that the connection goes through the resolver.
     address = os.environ["WIBER_ADDR"].replace("127.0.0.1", "localhost")
     program = start(sys.executable, *command.split(), "app.py", WIBER_ADDR=address)
     assert program.await_end() == 0, "\n".join(program.said(""))

@@ -165,7 +165,7 @@ def test_a_deleted_or_restored_queue_comes_back_whole(cluster: Nodes) -> None:
     with wiber.Worker(first, lambda job: job.enqueue(queue)):
         for add in queue.enqueue, lambda: queue.client.batch([queue.message(id=1)]), lambda: first.enqueue().result(30):
             cluster.ask("TOPIC q --delete")
-            # A producer that publishes trusts its last check for so long.
+            # Wait for the 100 ms for which a producer that uses `PUBLISH` trusts its last check that the queue exists.
             time.sleep(0.1)
             add()
             assert is_whole()

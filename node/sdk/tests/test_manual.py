@@ -19,7 +19,7 @@ from nodes import PATIENCE, ROOT, SDK, wait_for
 #: Each page runs in a network of its own.
 ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--map-current-user", "--keep-caps"]
 PREPARATIONS = {
-    # The tests' own pip saves the seconds that installing another one takes.
+    # Use the tests' own pip, because installing another one takes seconds.
     "python": 'python3 -m venv --without-pip .venv\npython -m pip install "$PACKAGES"/python/*.whl',
     "npm": 'npm init -y && npm install "$PACKAGES"/npm/*.tgz',
 }
@@ -53,7 +53,7 @@ def run(command: str, expected: list[str]) -> None:
         return all(re.search(pattern, out.read_text()) for pattern in patterns)
 
     try:
-        # These two depend on a program that has just begun in the background.
+        # Retry these two commands, because they depend on a program that has just started in the background.
         assert wait_for(command, attempt) if command.startswith(("curl", "wiber jobs show")) else attempt()
     finally:
         print(out.read_text())
@@ -70,7 +70,7 @@ def blocks_of(page: str) -> list[tuple[str, str]]:
     if path == "docs/tutorial.md":
         text = text.split("## The same in TypeScript\n")[only == "ts"]
     if path == "docs/work.md":
-        # The tests of the gateway and the command run the other workers.
+        # Leave out the section on other workers, which the tests of the gateway and of the command cover.
         text = text[: text.index("## Other workers\n")] + (SDK / "tests/work-checks.md").read_text()
     return [
         (language, code)
@@ -84,7 +84,8 @@ def follow(page: str) -> None:
         run(command, ["Wiber: http"] if command.endswith("wiber up &") else [])
     run_blocks(page)
     if page.startswith("docs/work.md"):
-        # Sharing the installation and the cluster saves most of this page's time.
+        # Run the page on steps in the same test, because sharing the installation and the cluster saves most of its
+        # time.
         run_blocks(page.replace("work.md", "steps.md"))
 
 

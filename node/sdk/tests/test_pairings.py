@@ -52,7 +52,7 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
         return [record["text"] for record in nodes.records("ids")]
 
     def play(meanwhile: Callable[[], object] = lambda: None) -> None:
-        """Plays four rounds, which have every kind of outcome."""
+        """Runs four rounds of jobs, which cover every kind of outcome."""
         first = len(list(nodes.folder.glob("round-*")))
         for number in range(first, first + 4):
             (nodes.folder / f"round-{number}").touch()
@@ -85,7 +85,7 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
         for at in range(3):
             play(functools.partial(nodes.kill, at))
             nodes.start(at)
-        # The first job of the next rounds runs through the switch.
+        # Hold the first job of the next rounds, so that it is still running during the switch of the log format.
         (nodes.folder / "hold-16").touch()
         play()
         assert nodes.ask("FORMAT") == released_format

@@ -76,7 +76,7 @@ def test_each_job_has_one_result_in_the_order_of_its_key(
             inject(at, False)
         elif fault == "all down":
             nodes.kill()
-            # Longer than the timeout of a request.
+            # Wait longer than the timeout of a request.
             time.sleep(11)
             nodes.start()
         else:
@@ -89,7 +89,7 @@ def test_each_job_has_one_result_in_the_order_of_its_key(
     await_counts(nodes, waiting=0, running=0, retrying=0, dead=0)
     effects = [int(record["text"]) for record in nodes.records("effects")]
     assert producer.said("result") == [f"did {number}" for number in range(count)]
-    # The producer may not have learnt of its last job.
+    # Allow one more job, because the producer may not have received the answer for its last job.
     assert sorted(effects) in (list(range(count)), list(range(count + 1)))
     for key in range(4):
         of_key = [number for number in effects if number % 4 == key]

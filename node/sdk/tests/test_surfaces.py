@@ -21,7 +21,7 @@ ALLOWED = (
     # This type mirrors `/status`, which has gained keys in each release. It is in the unstable module, too, and no
     # function of the library takes or returns it. Its released fields are still checked.
     "wiber_client::protocol::status::NodeStatus is exhaustive",
-    # The base is the same class, but is imported at run time from Django or from the backport.
+    # Not a real break: the base is the same class, but is imported at run time from Django or from the backport.
     "wiber.django.backend.Backend: Base class",
 )
 _PYTHON_ENTRIES = "", "outbox", "django", "testing", "fixtures"

@@ -219,7 +219,7 @@ def test_after_the_grace_time_jobs_go_back_with_their_attempt(places: str, queue
     run(queue, "until(lambda: job.stopping) or say('stopping')")
     jobs = run(queue, "time.sleep(600)"), queue.enqueue(name="linger")
     wait_for("three jobs run", lambda: len(worker.said("start")) == 3)
-    # As systemd does it.
+    # Signal every process of the worker, as systemd does.
     for pid in dict.fromkeys([*map(int, worker.said("start")), worker.process.pid]):
         os.kill(pid, signal.SIGTERM)
     assert (worker.await_end(), worker.said("dead")) == (0, [])
@@ -291,7 +291,7 @@ def test_a_client_moves_to_the_leader_unless_that_has_failed_it(nodes: Nodes) ->
                 cluster.avoid(reached[-1])
         return reached[0] != follower == reached[1]
 
-    # An election can spoil a try.
+    # Retry, because an election can disturb an attempt.
     wait_for("a move, and then none", is_as_expected)
 
 

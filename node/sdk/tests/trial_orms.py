@@ -85,7 +85,7 @@ def postgres() -> Iterator[Postgres]:
 
 @pytest.mark.parametrize("orm", ORMS)
 def test_a_job_exists_exactly_if_its_transaction_commits(orm: str, postgres: Postgres, new_queue: str) -> None:
-    # The program finds its packages only below this folder.
+    # Build below this folder, because the program finds its packages only there.
     folder = SDK / "frameworks/build" / orm
     folder.mkdir(parents=True, exist_ok=True)
 
@@ -97,7 +97,8 @@ def test_a_job_exists_exactly_if_its_transaction_commits(orm: str, postgres: Pos
     (folder / "app.mts").write_text(PROGRAM % (opening, recipe, transaction))
     if orm == "Prisma":
         (folder / "schema.prisma").write_text(PRISMA_SCHEMA)
-        # Prisma would look for updates, and download the engine of migrations, which `generate` does not run.
+        # Keep Prisma offline. It would look for updates and download its migration engine, which `generate` does not
+        # need.
         offline = {"CHECKPOINT_DISABLE": "1", "PRISMA_SCHEMA_ENGINE_BINARY": str(shutil.which("false"))}
         run(SDK / "frameworks/node_modules/.bin/prisma", "generate", **offline)
     options = "--ignoreConfig --strict --skipLibCheck --module nodenext --target es2022 --types node"

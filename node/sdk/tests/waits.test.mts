@@ -1,4 +1,4 @@
-/** Waits that a careless handler would get stuck in. These tests need no cluster. */
+/** Tests waits in which a careless handler could hang. These tests need no cluster. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

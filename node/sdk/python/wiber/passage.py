@@ -1,8 +1,10 @@
-"""One passage of a handler through its steps, from its top to its end or its sleep.
+"""One run of a handler through its steps (a *passage*), from its first line until it ends or its job sleeps.
 
-Steps can run side by side, in threads or tasks. A sleep and the end of the attempt both end the delivery, after which no
-value can be stored. So both wait for the running steps, and no step begins while a sleep is being decided.
-A sleep also waits for the joins that list their children, so that those run meanwhile.
+Steps can run concurrently, in threads or tasks. A sleep and the end of the attempt both end the delivery, after
+which no value can be stored. So both wait for the running steps, and no step begins while a sleep is being
+decided. A sleep also waits for the joins that are still listing their children, so that those children run
+during the sleep.
+
 The coroutines here run on the library's loop, and the plain methods in the handler's threads.
 """
 
@@ -34,7 +36,7 @@ _LEFT: ContextVar[Passage] = ContextVar("wiber.left")
 
 
 def _is_sleep(error: BaseException | None) -> bool:
-    """Also looks into the exception of a `TaskGroup`."""
+    """Returns whether `error` means that the job sleeps. Also looks into the exception group of a `TaskGroup`."""
     if type(error).__name__ == "BaseExceptionGroup":
         return all(map(_is_sleep, getattr(error, "exceptions", ())))
     return isinstance(error, Sleeping)
@@ -76,7 +78,7 @@ class Passage:
 
     @contextmanager
     def claim(self, name: str, is_in_step: bool = False) -> Iterator[None]:
-        """Surrounds a step, a wait or a join. One that fails frees its name."""
+        """Reserves the name of a step, a wait or a join while it runs. If it fails, the name is free again."""
         if not isinstance(name, str):
             raise TypeError(f"the name of a step is a str, not {name!r}")
         label(name, "the name of a step")
@@ -107,7 +109,9 @@ class Passage:
         threads.loop().call_soon_threadsafe(self._step_ended.set)
 
     def outcome(self, error: BaseException | None) -> BaseException | None:
-        """Returns what the handler's error, or its return, counts as."""
+        """Returns the exception that counts as the attempt's outcome, given the handler's `error` (`None` if it
+        returned).
+        """
         if isinstance(self.exit, Sleeping) and not (_is_sleep(error) or self.job.stopped):
             self._complain(error)
         return self.exit or error
@@ -129,7 +133,11 @@ class Passage:
             logging.getLogger("wiber").warning(text, self.job._title, kind, name, pause)
 
     def warn_of_strays(self) -> None:
-        """Follows a run without a finish. Later runs skip the steps and joins that have kept their names."""
+        """Warns of messages that were added during a step or join, but outside of its context.
+
+        Called after a run that ends without a finish. Later runs skip the stored steps and joins, so these
+        messages are lost.
+        """
         strays, self.strays = self.strays.copy(), {}
         if lost := {name: topic for name, topic in strays.items() if name in self._names}:
             text = (
@@ -151,7 +159,9 @@ class Passage:
             return await self.ask(wanted)
 
     async def write(self, write: Write) -> Any:
-        """Returns the step's document, unless the caller has the value or lists further children."""
+        """Writes a step. Returns its stored document, unless the caller already has the value or lists further
+        children.
+        """
         progress = None if self._reported == self._stored else self._reported
         try:
             answer = await self.ask(write._replace(progress=progress))
@@ -176,7 +186,8 @@ class Passage:
         async def decide() -> Any:
             try:
                 self.check()
-                # A sleep would hide the error, and might wait for what that step should have started.
+                # Fail if a concurrent step has failed. Sleeping would hide the error, and might wait for something that
+                # the step should have started.
                 if self.failure and self.failure is not earlier_failure:
                     raise RuntimeError(f"a step beside the {write.kind} {write.name!r} has failed") from self.failure
                 if write.may_sleep:
@@ -188,7 +199,9 @@ class Passage:
         return await asyncio.shield(threads.shared(decide()))
 
     async def wait_for_others(self, name: str) -> None:
-        """Warns if that takes long, because a step that waits for this sleep looks like a slow one."""
+        """Waits for the concurrent steps to end. Warns if that takes long, because one of them may be waiting for
+        this sleep and would hang.
+        """
         text = (
             f"a job of {self.job.topic} cannot sleep in {name!r} until the steps beside it have ended; "
             f"if one of them waits for {name!r}, the job hangs, so wait before that step"
@@ -220,7 +233,7 @@ class Passage:
 
     async def _keep_reporting(self) -> None:
         while not (self.exit or self.job._has_ended):
-            # A write that is cancelled would not notice that its connection is lost.
+            # Shield the write, because a cancelled write would not notice that its connection is lost.
             await asyncio.shield(threads.shared(self._store_progress(is_last=False)))
             await asyncio.sleep(_PROGRESS_SECONDS)
 
@@ -230,7 +243,9 @@ class Passage:
             self._stored = progress
 
     async def close(self) -> None:
-        """Follows the handler's end. Waits for the steps that it has left running, and stores the last progress."""
+        """Called after the handler has ended. Waits for the steps that it has left running, and stores the last
+        progress.
+        """
         await self._take_turn(lambda: self.running)
         self._is_closed = True
         self._sleep_turn.release()

@@ -39,7 +39,9 @@ def user_token(
 
 
 def conversation(one: str, other: str) -> str:
-    """Returns the topic in which two people meet, such as `dm:ada:bob`, whichever of them is named first."""
+    """Returns the topic of two people's conversation, such as `dm:ada:bob`. The order of the two names does not
+    matter.
+    """
     names = sorted([_check_name(one), _check_name(other)])
     topic = ":".join(["dm", *(re.sub(r"[%:*>\s]", lambda found: quote(found[0]), name) for name in names)])
     if len(topic.encode()) > _MAX_TOPIC_BYTES:

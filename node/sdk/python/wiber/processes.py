@@ -52,7 +52,9 @@ async def receive(reader: asyncio.StreamReader) -> Any:
 
 
 def names_of(workers: Sequence[Worker]) -> list[tuple[str, int]]:
-    """Names each worker alike in parent and child, also if they import their modules in another order."""
+    """Returns a name for each worker that is the same in parent and child, even if they import their modules in a
+    different order.
+    """
     queues = [worker.queue.name for worker in workers]
     return [(queue, queues[:at].count(queue)) for at, queue in enumerate(queues)]
 
@@ -77,7 +79,8 @@ class _Child:
             # The flags of this interpreter, as `multiprocessing` passes them on.
             flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
             command = [sys.executable, *flags, "-c", _BOOT, str(theirs.fileno()), *map(str, sys.path)]
-            # In a session of its own, it gets no Ctrl-C, and can be killed together with what it has started.
+            # Start the child in its own session, so that it gets no Ctrl-C and can be killed together with the
+            # processes that it starts.
             self.process = subprocess.Popen(
                 command,
                 stdin=subprocess.DEVNULL,
@@ -112,14 +115,18 @@ class _Child:
             await asyncio.sleep(pause)
 
     def kill(self) -> None:
-        # An answer that is just on its way must not make the child look idle.
+        # Close the socket first, so that an answer that is still in transit does not make the child look idle.
         self.writer.close()
         # The group may be gone already, which macOS reports as a lack of permission.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGKILL)
 
     async def kill_job(self) -> None:
-        """A child whose interpreter is blocked has not sent its stack. At this signal, it writes a dump and ends."""
+        """Kills the child that runs a job.
+
+        After a timeout, a child with a blocked interpreter has not sent its stack. It first gets a signal, at
+        which it writes a stack dump and ends.
+        """
         if self.work and isinstance(self.work[0].stopped, TimedOut) and not self.work[0]._stack:
             self.process.send_signal(signal.SIGVTALRM)
             self.writer.close()
@@ -177,7 +184,7 @@ class Pool:
     async def call(
         self, worker: Worker, job: Job, stopping: asyncio.Event, may_start: Callable[[], Awaitable[bool]]
     ) -> Running | None:
-        """Starts the job in the next idle child, if it still `may_start` by then."""
+        """Starts the job in the next idle child, if `may_start` still allows it by then."""
         self._waiting += 1
         try:
             async with self._turn:
@@ -209,7 +216,7 @@ class Pool:
                 await asyncio.sleep(_POLL_SECONDS)
 
     async def _live(self, child: _Child) -> str | None:
-        """Follows a child to its end. Returns the cause if it has never become ready."""
+        """Supervises a child until it ends. Returns the cause if the child never became ready."""
         is_ready = False
 
         async def serve() -> None:
@@ -220,7 +227,7 @@ class Pool:
         child.reader, child.writer = await asyncio.open_connection(sock=child.socket)
         child.send(*self._setup, child.dump_descriptor)
         try:
-            # A process that the child has forked can keep the socket open.
+            # Also poll for the child's exit, because a process that the child has forked can keep the socket open.
             await threads.first_of(serve(), child.exited(_POLL_SECONDS), self._closing.wait())
         finally:
             if child in self._idle:
@@ -247,7 +254,8 @@ class Pool:
             (job, running), child.work, count = child.work, None, count + 1
             ended, job._finish, size = answer
             threads.settle(running.ended, ended)
-            # A stopped handler may have left a thread, such as that of `asyncio.to_thread`.
+            # Replace the child after a timeout, because the stopped handler may have left a thread running, such as
+            # that of `asyncio.to_thread`.
             has_overrun = isinstance(job.stopped, TimedOut)
             if has_overrun or count == self._max_jobs or (self._max_bytes and size > self._max_bytes):
                 return log.info(

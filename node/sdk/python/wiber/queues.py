@@ -103,12 +103,12 @@ class Queue(Steering):
 
     @property
     def _place(self) -> object:
-        """It is equal for the objects of one queue in one cluster."""
+        """Returns a value that is equal for all objects of the same queue in the same cluster."""
         return self.name, self._client and frozenset(self._client._addresses)
 
     @on_loop
     async def adeclare(self) -> None:
-        """Creates the queue now, or applies all of the given settings, also over an operator's changes."""
+        """Creates the queue now, or applies all of the given settings, even where an operator has changed them."""
         declarations, declaration = self.client._cluster.declarations, by(self._declaration, "declare")
         declarations.forget(declaration)
         await declarations.ensure(declaration)
@@ -151,19 +151,23 @@ class Queue(Steering):
         raise _swallowed()
 
     def _take_tx(self, options: JobOptions) -> object:
-        """While a test captures enqueues, no row is written."""
+        """Removes `tx` from the options and returns it. Returns `None` while a test captures enqueues, so that no
+        row is written.
+        """
         tx = options.pop("tx", None)
         return None if tx is None or self.client._cluster.capture else tx
 
     def _step(self) -> Step | None:
-        """Returns the step that runs here, unless its commit goes to another cluster or has another user's rights."""
+        """Returns the step in which this code runs. Returns `None` if that step commits to another cluster or as
+        another user.
+        """
         step = STEP.get(None)
         return step if step and step.is_open and step.job._home in (None, self.client._identity) else None
 
     def _add_to(self, step: Step, messages: list[Message], span: Any = None) -> list[JobHandle]:
         messages, handles = list(map(copy.copy, messages)), []
         for message in messages:
-            # The ids of `new_id` expire if later ones are stored long before them.
+            # Use a random id, because an id from `new_id` expires if later ids are stored long before it.
             message.id = message.id or os.urandom(12).hex()
             handles.append(handle := self._ahead(message, message.id, span))
             handle._step, handle._is_ahead = step, False
@@ -242,7 +246,9 @@ class Queue(Steering):
         return blocking(self._enqueue_all)(messages)
 
     def _messages(self, jobs: Iterable[Any], options: JobOptions) -> list[Message]:
-        """Runs in the caller's thread, because `jobs` may read a database."""
+        """Turns `jobs` into messages. Runs in the caller's thread, because iterating over `jobs` may read a
+        database.
+        """
 
         def message_of(job: Any) -> Message:
             if not isinstance(job, Message):
@@ -272,7 +278,8 @@ class Queue(Steering):
                         error.index = len(enqueued) + (error.index or 0)
                     error.enqueued = enqueued
                     raise
-            # Before log format 5, a duplicate refuses its batch.
+            # Send each half separately, because before log format 5, one duplicate makes the cluster refuse its whole
+            # batch.
             await add(piece[: len(piece) // 2])
             await add(piece[len(piece) // 2 :])
 

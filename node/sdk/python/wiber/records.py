@@ -62,7 +62,7 @@ class StepRecord(StepSummary):
 
 
 class Parent(TypedDict):
-    """The job that has a child, and the child's place in its join."""
+    """The parent of a child job, and the child's position in the parent's join."""
 
     queue: str
     id: str
@@ -142,7 +142,7 @@ class Steered:
 
 @dataclass
 class JobRef:
-    """Names a job. Its serial and its offset hold only in `cluster`."""
+    """Identifies a job. Its serial and its offset are valid only in `cluster`."""
 
     queue: str
     id: str
@@ -168,7 +168,7 @@ def _shown(fields: JobFields, kind: str = "content_type", text: str = "text", bi
     try:
         return decoded(fields.get(kind), fields.get(text), fields.get(binary))
     except ValueError:
-        # A job that has failed for its broken JSON must still be shown.
+        # Return the raw text, so that a job that has failed because of its invalid JSON can still be shown.
         return fields.get(text)
 
 
@@ -195,7 +195,7 @@ def step_of(step: JobFields) -> StepRecord:
 
 
 def outcome_of(name: str, job: JobFields) -> Any:
-    """Returns the result of an ended job, or raises why it has none."""
+    """Returns the result of an ended job, or raises an error that says why it has none."""
     state, successor = job.get("state"), job.get("successor")
     if state == "done" and not job.get("result_missing"):
         return decoded(job.get("result_type"), job.get("result"), job.get("result_base64"))

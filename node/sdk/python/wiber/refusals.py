@@ -20,19 +20,27 @@ def is_id_taken(error: WiberError) -> bool:
 
 
 def lacks_room(error: WiberError) -> bool:
-    """Returns whether the next job would fare no better, so that the worker waits."""
+    """Returns whether the error, such as a full disk or a missing right, would also hit the next job. The worker
+    then waits.
+    """
     if isinstance(error, Unavailable):
         return FULL_DISK in str(error)
     return isinstance(error, Denied) or str(error).startswith(_NO_ROOM)
 
 
 def is_hopeless(error: WiberError) -> bool:
-    """These requests are safe to repeat, so their outcome is unknown only if an id has expired."""
+    """Returns whether a retry cannot succeed.
+
+    That includes an unknown outcome: these requests are safe to repeat, so their outcome is unknown only if an
+    id has expired.
+    """
     return isinstance(error, OutcomeUnknown) or str(error).startswith(("too_large", "usage", "bad_"))
 
 
 def repeats_id(parent: Record, children: Sequence[Message]) -> bool:
-    """Returns whether a child has the id of another one, or of its parent. Each run must list the same children."""
+    """Returns whether a child has the same id as another child or as its parent. That is final, because each run
+    must list the same children.
+    """
     ids = [(parent.topic, parent.id), *((child.topic, child.id) for child in children if child.id)]
     return len(set(ids)) < len(ids)
 
@@ -55,7 +63,7 @@ def _place(messages: list[Message], error: Refused) -> int | None:
     def can_be_meant(message: Message) -> bool:
         if error.code == "id_conflict":
             return str(error).startswith(f"id_conflict {message.id}: ")
-        # The cluster itself leaves out the duplicate of a job.
+        # The refused message cannot be a job, because the cluster skips a duplicate job by itself.
         return not message.declaration
 
     places = [at for at, message in enumerate(messages) if message.id and can_be_meant(message)]
@@ -63,5 +71,9 @@ def _place(messages: list[Message], error: Refused) -> int | None:
 
 
 def ends_delivery(error: WiberError, queue: str) -> bool:
-    """The queue of a further job can be missing, too."""
+    """Returns whether the error means that the worker no longer has its job.
+
+    A missing group counts only for the job's own `queue`, because the queue of a further job can be missing,
+    too.
+    """
     return isinstance(error, Refused) and str(error).startswith(("receipt_expired", "cancelled", f"no_group {queue} "))

@@ -20,7 +20,7 @@ def _sources() -> set[tuple[str, int]]:
     for folder, below, files in os.walk("."):
         below[:] = [name for name in below if not name.startswith(".") and name not in _SKIPPED]
         for path in [os.path.join(folder, name) for name in files if name.endswith(".py")]:
-            # An editor may be replacing the file.
+            # Skip a file that cannot be read, because an editor may be replacing it.
             with contextlib.suppress(OSError):
                 found.add((path, os.stat(path).st_mtime_ns))
     return found
@@ -30,11 +30,12 @@ def watch() -> None:
     signals: list[int] = []
     for number in signal.SIGTERM, signal.SIGINT:
         signal.signal(number, lambda number, _: signals.append(number))
-    # Cached bytecode would hide an edit that keeps the file's size and second.
+    # Write no bytecode, because cached bytecode would hide an edit that keeps the file's size and happens within the
+    # same second.
     variables = {**os.environ, VARIABLE: str(os.getpid()), "PYTHONDONTWRITEBYTECODE": "1"}
     while not signals:
         sources = _sources()
-        # In a session of its own, the child does not get Ctrl-C twice.
+        # Start the child in its own session, so that it does not get Ctrl-C twice.
         with subprocess.Popen([sys.executable, *sys.orig_argv[1:]], env=variables, start_new_session=True) as child:
             while not signals:
                 time.sleep(_POLL_SECONDS)

@@ -66,7 +66,10 @@ def run(*workers: Worker, grace: Seconds | None = None, probe: int | str | None 
 
 
 def _next_of(news: queue.SimpleQueue[object]) -> object:
-    """A signal does not end the wait if another thread gets it, or if it comes just before. Its handler runs at the timeout."""
+    """Waits for the next item, with repeated timeouts so that signal handlers can run.
+
+    A signal does not interrupt the wait if another thread gets it, or if it arrives just before the wait.
+    """
     while True:
         with suppress(queue.Empty):
             return news.get(timeout=_SIGNAL_SECONDS)

@@ -23,7 +23,7 @@ class ScheduleRun(TypedDict):
 
 
 class Schedule(TypedDict):
-    """Times are milliseconds since the Unix epoch."""
+    """A schedule of a queue. Times are milliseconds since the Unix epoch."""
 
     name: str
     cron: str | None
@@ -119,6 +119,6 @@ class Schedules:
         return (await self._cluster.ask(command, changes=True, older=no_older_form)).document
 
     async def run(self, name: str) -> Stored:
-        """The token makes a repeated request one run."""
+        """Enqueues a run of the schedule now. A random token ensures that a retried request makes only one run."""
         job = await self.steer(name, run=True, token=1 + secrets.randbits(48))
         return Stored(job["id"], serial=job.get("serial"))

@@ -8,7 +8,9 @@ from typing import Any
 
 
 def fork_scopes(source: Context, target: Context) -> None:
-    """Sentry changes its scopes in place, so attempts must not share them. The forks keep the program's tags."""
+    """Gives an attempt its own copies of Sentry's scopes, which Sentry changes in place. The copies keep the
+    program's tags.
+    """
     scope: Any = getattr(sys.modules.get("sentry_sdk"), "Scope", None)
     if hasattr(scope, "set_isolation_scope"):
         target.run(scope.set_isolation_scope, source.run(scope.get_isolation_scope).fork())
@@ -16,7 +18,10 @@ def fork_scopes(source: Context, target: Context) -> None:
 
 
 def capture_logged(error: BaseException, extra: dict[str, Any]) -> None:
-    """Up to version 2, Sentry reports each logged error by itself. Later ones do so only with an `event_level`."""
+    """Sends a logged error to Sentry, unless Sentry reports it by itself.
+
+    Up to version 2, Sentry reports every logged error. Later versions do so only with an `event_level`.
+    """
     sdk: Any = sys.modules.get("sentry_sdk")
     if getattr(sdk, "VERSION", "0.").startswith(("0.", "1.", "2.")):
         return
@@ -28,7 +33,7 @@ def capture_logged(error: BaseException, extra: dict[str, Any]) -> None:
 def suppressed() -> Iterator[None]:
     """Drops all spans, whatever the program's sampler says, by giving them an unsampled parent. Errors are still sent."""
     traces = sys.modules.get("sentry_sdk.traces")
-    # Versions without these classes make no trace of a query that has no parent.
+    # Versions of Sentry without these classes need nothing, because they do not trace a query that has no parent span.
     parent = getattr(traces, "NoOpStreamedSpan", None) or getattr(traces, "NoOpSpan", None)
     if parent and (new_scope := getattr(sys.modules["sentry_sdk"], "new_scope", None)):
         with new_scope() as scope, parent(scope=scope):

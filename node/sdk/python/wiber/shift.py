@@ -53,7 +53,8 @@ class Shift:
             self.crons[self.name] = {"cron": worker.cron, "zone": worker.zone}
         self.stopping, self._is_overdue = asyncio.Event(), asyncio.Event()
         self._error: WiberError | None = None
-        # After a lost connection, the new node does not count the jobs that still run.
+        # Limit the concurrency here too, because after a lost connection the new node does not count the jobs that
+        # still run.
         self.places = asyncio.Semaphore(worker.concurrency)
         self.running: set[Lease] = set()
         self._stuck: set[Lease] = set()
@@ -107,7 +108,8 @@ class Shift:
         joining, stopping = threads.spawn(self._stay_joined()), threads.spawn(self.stopping.wait())
         await asyncio.wait([joining, stopping], return_when=asyncio.FIRST_COMPLETED)
         self.stop(None)
-        # Before Python 3.12, `asyncio.wait_for` swallows a cancellation that comes just as a connection opens.
+        # Cancel repeatedly: before Python 3.12, `asyncio.wait_for` swallows a cancellation that comes just as a
+        # connection opens.
         while joining.cancel():
             await asyncio.wait([joining], timeout=_PING_SECONDS)
         await threads.first_of(self._drain(), self._is_overdue.wait())
@@ -125,7 +127,7 @@ class Shift:
             await asyncio.wait(self.tasks)
 
     async def _settings(self) -> dict[str, Any]:
-        """Returns the queue's settings, or nothing if the cluster does not tell them."""
+        """Returns the queue's settings, or an empty result if the cluster does not report them."""
         try:
             return next(iter((await self.cluster.ask(line("QUEUES", name=self.name))).document), {})
         except WiberError as error:
@@ -133,13 +135,15 @@ class Shift:
             return {}
 
     async def outwait(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
-        """Waits for a handler that cannot be stopped, if the next job of its key or unique name would run beside it."""
+        """Waits for a handler that cannot be stopped, if the next job with its key or unique name would otherwise
+        run concurrently.
+        """
         if not await excludes_others(self.cluster, lease.job):
             return
         text = "%s cannot be stopped, and keeps its key or unique name while it runs; --processes would kill it"
         log.error(text, lease.job._title)
         self._stuck.add(lease)
-        # A new membership does not count this job, so the next one gets its place.
+        # Rejoin the queue: the new membership does not count the stuck job, so the next job gets its slot.
         self._must_rejoin = True
         if len(self._stuck) > _MAX_STUCK:
             self.fail(f"more than {_MAX_STUCK} of its handlers cannot be stopped")
@@ -166,7 +170,8 @@ class Shift:
         cluster, problem = self.cluster, ""
         denied_since: float | None = None
         if cluster.capture:
-            # A test may run the lifespan of an application, which starts its worker.
+            # Take no jobs while a test captures enqueues. The test may run an application's lifespan, which starts its
+            # worker.
             await self.stopping.wait()
             return
         while True:
@@ -196,9 +201,10 @@ class Shift:
                 await asyncio.sleep(_PING_SECONDS)
 
     async def _schedule(self) -> None:
-        """Sets the schedules once in each cluster and format.
+        """Sets the schedules once for each cluster and log format.
 
-        Later it only replaces a missing one, because a newer worker may have changed it.
+        Afterwards it only recreates a missing schedule, because a newer worker may have changed the existing
+        ones.
         """
         cluster, worker = self.cluster, self.worker
         schedules = Schedules(cluster, self.name, worker.queue._declaration)
@@ -215,7 +221,9 @@ class Shift:
             log.warning("the worker of %s cannot set its schedule again: %s", self.name, error)
 
     async def _take_turns(self, prepared: str) -> None:
-        """The worker counts as joined while it rests, and while it joins for its next turn."""
+        """Joins the queue again after each rest (see `turns.py`). The worker counts as joined during rests and
+        rejoins.
+        """
         try:
             await self._be_member(prepared, False)
             while self._has_rested:
@@ -230,7 +238,9 @@ class Shift:
                 self._deaths = None
 
     async def _be_member(self, prepared: str, has_turn: bool) -> None:
-        """Joins at one node of the cluster that is `prepared`, and returns when that is lost."""
+        """Joins the queue at one node of the cluster with the id `prepared`, and returns when that connection is
+        lost.
+        """
         cluster, worker, last_receipt = self.cluster, self.worker, None
         self._has_rested, turns = False, self.pool.turns if self.pool else None
         seat: Seat | None = None
@@ -275,7 +285,8 @@ class Shift:
                 drain = functools.partial(connection.send, line("DRAIN", self.name, GROUP))
                 seat = Seat(self.running, worker.concurrency, limit, self._known_settings, rest, drain)
             work = line("WORK", self.name, GROUP, max_in_flight=seat.limit if seat else limit)
-            # The end of this connection counts as a crash, so it stays until `_leave` has ended.
+            # Keep this connection open until `_leave` has ended, even if the node is silent, because closing it counts
+            # as a crash.
             connection.on_push, connection.closes_when_silent = take, False
             try:
                 await _unless_silent(connection, work + hold, 2)
@@ -311,7 +322,7 @@ class Shift:
             leaving.add_done_callback(lambda _: connection.close())
 
     async def _leave(self, connection: Connection, last_receipt: str | None) -> None:
-        """Gives back the jobs that are on their way, and waits until the others have ended."""
+        """Gives back the jobs that are still in transit, and waits until the running jobs have ended."""
         try:
             await _unless_silent(connection, line("STOP", self.name, GROUP, after=last_receipt))
         except (NodeFailed, Refused) as error:
@@ -325,7 +336,7 @@ class Shift:
         name = job.offset, job.id
         lease = self.leases.get(name)
         if lease and lease.takes_receipts:
-            # The job has come back while it runs here, and need not run again.
+            # The job was redelivered while it still runs here, so renew its lease instead of running it again.
             lease.renew(job, connection)
         else:
             lease = self.leases[name] = Lease(self, job, connection)
@@ -352,7 +363,7 @@ class Shift:
 
 
 async def _unless_silent(connection: Connection, commands: bytes, count: int = 1) -> None:
-    """Like `Connection.ask`, but a silent node keeps its connection."""
+    """Like `Connection.ask`, but does not close the connection if the node does not answer."""
     asking = threads.shared(connection.ask(commands, count))
     while not (await asyncio.wait([asking], timeout=_PING_SECONDS))[0]:
         if connection.silent_ticks > PATIENT_TICKS:

@@ -20,7 +20,9 @@ _LIBRARY = os.path.dirname(__file__)
 
 
 def _of_handler(stack: Stack) -> Stack:
-    """Leaves out the calls that have led to the handler. A thread without a handler gives nothing."""
+    """Returns the stack without the calls that have led to the handler. The result is empty if the thread runs no
+    handler.
+    """
     starts = [at for at, (file, _, _) in enumerate(stack) if file == os.path.join(_LIBRARY, "attempt.py")]
     stack = stack[: max(starts, default=0)]
     while stack and os.path.dirname(stack[-1][0]) == _LIBRARY:

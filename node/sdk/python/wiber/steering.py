@@ -1,4 +1,4 @@
-"""The half of a queue that reads and steers its jobs, lanes and schedules."""
+"""The base class of `Queue` that reads and controls the queue's jobs, lanes and schedules."""
 
 from __future__ import annotations
 
@@ -45,7 +45,8 @@ class Steering:
 
     async def _ask(self, verb: str, changes: bool = False, /, **options: object) -> Any:
         command = line(verb, self.name, GROUP, **options)
-        # The settings of a lane build on those of the code.
+        # Changing a lane needs the full declaration, because a lane's settings build on the queue's settings in the
+        # code.
         need = self._declaration if verb == "LANE" else self._as_reader
         return (await self.client._cluster.ask(command, changes=changes, needs=[need])).document
 
@@ -130,14 +131,14 @@ class Steering:
     cancel_matching = blocking(acancel_matching)
 
     async def _steer(self, steering: str, conditions: JobFilter) -> Steered:
-        # A variable that is None by mistake must not select every job.
+        # Refuse empty conditions and `None`, so that a variable that is `None` by mistake does not select every job.
         if not conditions or None in conditions.values():
             raise ValueError(f"to {steering} jobs, give at least one condition, and a value for each")
         steps = [step async for step in self._steps({**filter_options(conditions), steering: True}, True)]
         return Steered(sum(step["count"] for step in steps), sum(step["skipped"] for step in steps))
 
     async def _steps(self, options: dict[str, object], changes: bool) -> AsyncIterator[Any]:
-        """Yields the steps of a search. A queue that does not exist yet has none."""
+        """Yields the pages of a search. A queue that does not exist yet has none."""
         cluster, position, id = self.client._cluster, None, ""
         try:
             while position or not id:

@@ -16,14 +16,16 @@ Report = tuple[float, str | None]
 
 
 class Find(NamedTuple):
-    """Gets the step's document if its outcome is stored, and else `None`. It is refused if the step cannot begin."""
+    """Asks for a step's stored document. The answer is `None` if no outcome is stored. Refused if the step cannot
+    begin.
+    """
 
     kind: Kind
     name: str
 
 
 class Write(NamedTuple):
-    """A `STEP`. It gets "stored", "known" or "sleeping"."""
+    """A `STEP` request. The answer is "stored", "known" or "sleeping"."""
 
     kind: Kind
     name: str
@@ -38,14 +40,14 @@ class Write(NamedTuple):
 
 
 class WriteProgress(NamedTuple):
-    """Gets whether the report needs no repeat."""
+    """Stores a progress report. The answer is true if the report need not be sent again."""
 
     progress: Report
     is_last: bool
 
 
 class ReadChildren(NamedTuple):
-    """Gets a page of `CHILDREN`."""
+    """Asks for a page of `CHILDREN`."""
 
     join: str
     position: int

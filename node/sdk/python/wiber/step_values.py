@@ -29,7 +29,7 @@ def _return_type(function: Callable[..., object]) -> Any:
     function = inspect.unwrap(function)
     if (hint := getattr(function, "__annotations__", {}).get("return")) is None:
         return None
-    # The types of the parameters need not exist at run time.
+    # Evaluate only the return annotation, because the types of the parameters need not exist at run time.
     only = types.SimpleNamespace(__annotations__={"return": hint})
     hint = typing.get_type_hints(only, getattr(function, "__globals__", {}), include_extras=True)["return"]
     return typing.get_args(hint)[-1] if typing.get_origin(hint) in (abc.Awaitable, abc.Coroutine) else hint
@@ -60,7 +60,7 @@ def dump(what: str, codec: Codec, value: Any) -> Encoded:
 
 
 def dump_by_class(what: str, value: Any) -> Encoded:
-    """For a value whose reader names its type."""
+    """Encodes a value by its own class. For values whose type only the reader specifies."""
 
     def convert(way: int, model: Any, given: Any) -> Any:
         """Dumps or loads by the classes in `model`."""

@@ -49,14 +49,16 @@ def listing(job: Job) -> Join | None:
 
 
 def note_stray(passage: Passage, message: Message) -> None:
-    """Notes a message of the finish that may come from the function of a step, or from the iterable of a join."""
+    """Remembers a message of the finish that may really belong to a running step or join, in order to warn if it
+    gets lost.
+    """
     steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
     for name in *steps, *passage.listing.copy():
         passage.strays[name] = message.topic
 
 
 def _warn_of_dropped(job: Job, batch: Batch, title: str) -> None:
-    """A callback that other jobs share can have added their messages to this step or join."""
+    """Warns that a failed step or join drops its messages. They may belong to other jobs that share a callback."""
     if topics := ", ".join(sorted({message.topic for message in batch.messages})):
         text = "%s drops the messages to %s that were added in the context of %s, which has failed"
         logging.getLogger("wiber").warning(text, job._title, topics, title)
@@ -114,7 +116,7 @@ class Step:
                 with self._opened():
                     value = self._function()
                     value = await value if inspect.isawaitable(value) else value
-                # The function has run, so a cancellation must not lose its value.
+                # Store the value even if this task is cancelled, because the function has already run.
                 storing = asyncio.wrap_future(self._store(value))
                 storing.add_done_callback(lambda _: storing.cancelled() or storing.exception())
                 stored = await asyncio.shield(storing)
@@ -132,7 +134,7 @@ class Step:
             except BaseException as error:
                 if not is_nested and isinstance(error, Exception):
                     passage.failure = error
-                # A step that is cancelled during its commit is still stored.
+                # Do not warn if the step may be stored, which happens when it is cancelled during its commit.
                 if self._began and not self._may_be_stored():
                     _warn_of_dropped(self.job, self._batch, self.title)
                     if not (is_nested or isinstance(error, Defer)):
@@ -161,7 +163,9 @@ class Step:
 
     @validating
     def _store(self, value: Any) -> Future[Any]:
-        """Gives the stored document. If another worker has stored the step meanwhile, that one's value counts."""
+        """Stores the value, and returns a future of the stored document. If another worker has stored the step
+        meanwhile, that worker's value counts.
+        """
         sent = step_values.dump(self.title, self._codec, value)
         self.job._limits.check(sent[1], f"the value of {self.title}")
         self._batch.reserve(len(sent[1]))
@@ -191,7 +195,7 @@ class _Sleeper:
         return blocking(self._passage.find)(self._wanted)
 
     async def _afind(self) -> Any:
-        # The steps of the same `gather` begin first.
+        # Yield once, so that the steps of the same `gather` begin first.
         await asyncio.sleep(0)
         return await on_loop(self._passage.find)(self._wanted)
 
@@ -199,7 +203,8 @@ class _Sleeper:
         return blocking(self._passage.write_alone)(write, self._failure)
 
     async def _awrite(self, write: Write) -> Any:
-        # Only the handler's own loop sees no gap between two steps of another task.
+        # Check on the handler's own loop. From any other loop, the gap between two steps of another task would look
+        # like their end.
         while write.may_sleep and self._passage.holds_up(self._name):
             await on_loop(self._passage.wait_for_others)(self._name)
         return await on_loop(self._passage.write_alone)(write, self._failure)
@@ -208,7 +213,7 @@ class _Sleeper:
 class Wait(_Sleeper):
     def __init__(self, passage: Passage, name: str, timeout: Seconds | None, returns: Any) -> None:
         super().__init__(passage, "wait", name)
-        # The time until a date is negative in the run that wakes at that date.
+        # Treat a negative timeout as 0. A timeout computed from a date is negative in the run that wakes at that date.
         if isinstance(timeout, timedelta):
             timeout = timeout.total_seconds()
         if isinstance(timeout, int | float) and timeout < 0:
@@ -292,7 +297,8 @@ class Join(_Sleeper):
                 _JOIN.reset(own)
 
     def _last_pieces(self) -> Iterator[Write]:
-        # Beside another wait or join, the job may sleep there first. These children must run meanwhile.
+        # With another wait or join in progress, send the children now: the job may sleep there first, and these
+        # children must run meanwhile.
         if self._waits and len(self._passage.calls) > 1:
             if self._piece:
                 yield self._cut(has_more=True)

@@ -30,7 +30,8 @@ def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
         _, outcome, _, offset, *_ = f"{text} 0".split()
         return Stored(sent_id, outcome == "duplicate" and not is_own_id, int(offset) or None)
     job = json.loads(text.removeprefix("OK enqueued "))
-    # A duplicate of an id that this call has made is its own repeat. Without a delay, a serial is twice the offset.
+    # A duplicate of an id that this call has generated is only its own retry, so it is not reported. For a job without
+    # a delay, the serial is twice the offset.
     duplicate, serial = job["duplicate"] and not (is_own_id and job["id"] == sent_id), job.get("serial")
     return Stored(job["id"], duplicate, serial // 2 if serial and serial % 2 == 0 else None, serial)
 

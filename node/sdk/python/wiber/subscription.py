@@ -1,4 +1,4 @@
-"""Follows a topic or a pattern, and goes on at another node where it was."""
+"""Follows a topic or a pattern. After a failure, continues at the same position on another node."""
 
 from __future__ import annotations
 
@@ -68,7 +68,9 @@ class Subscription:
         return record
 
     def _pop(self) -> Record | None:
-        """Runs in the reader's thread, so that no record is on its way when the reader is cancelled."""
+        """Takes the next record. Runs in the reader's thread, so that cancelling the reader cannot lose a record in
+        transit.
+        """
         if self._process is not threads.this_process():
             raise WiberError("a subscription does not survive a fork; subscribe again in the child")
         try:
@@ -114,7 +116,8 @@ class Subscription:
     async def _follow(self, connection: Connection) -> None:
         while True:
             try:
-                # A node that is cut off sends no records, but it also fails a strong read.
+                # Probe with a strong read regularly. A node that is cut off just sends no records, but it fails this
+                # read.
                 while True:
                     await asyncio.wait([connection.closed], timeout=_PROBE_SECONDS)
                     await connection.ask(line("READ", self._topic, last=0, key=self._options["key"]))
@@ -166,7 +169,7 @@ class Subscription:
             self._next = int(words[4]) + 1 if self._is_pattern else int(words[3])
 
     async def _check_origin(self, connection: Connection) -> None:
-        """Finds out whether the position still has its meaning."""
+        """Checks that the position is still valid, and not from before a restore or a restart of the topic."""
         _, _, word, applied, now = (await connection.ask(line("ORIGIN", self._topic))).words
         created, seen = None if word == "-" else int(word), self._seen_index
         if self._cluster_id not in ("", connection.cluster):
@@ -201,7 +204,7 @@ class Subscription:
         if text.startswith("ENDED "):
             connection.close(text)
         elif text.startswith("DELETED "):
-            # Notices in a row count as one, so that they cannot fill the memory.
+            # Merge consecutive `Skipped` notices, so that they cannot fill the memory.
             if not any(isinstance(last, Skipped) for last in list(self._events)[-1:]):
                 self._tell(Skipped(f"records of {self._topic} after {text.split()[2]} may have been deleted unread"))
         elif text.startswith("RECORD "):

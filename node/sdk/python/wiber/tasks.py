@@ -97,7 +97,7 @@ class TaskCall(Generic[P, T]):
 
 
 def _module_of(function: Callable[..., object]) -> str:
-    """A script has the name by which a worker imports it."""
+    """Returns the name of the function's module. For a script, returns the name by which a worker imports it."""
     if function.__module__ not in ("__main__", "__mp_main__"):
         return function.__module__
     main = sys.modules[function.__module__]
@@ -156,7 +156,9 @@ class Task(TaskCall[P, T]):
 
     @functools.cached_property
     def _codecs(self) -> tuple[Codec, Codec]:
-        """Those of the arguments and the result. They are made late, because annotations may name later classes."""
+        """Returns the codecs of the arguments and the result. They are made at first use, because annotations may
+        name classes that are defined later.
+        """
         compiler, fields = Compiler(), {}
         try:
             hints = typing.get_type_hints(self.function, include_extras=True)
@@ -186,7 +188,7 @@ class Task(TaskCall[P, T]):
     def _begin_call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Token[Call | None]]:
         codec, keywords = self._codecs[0], list(kwargs) if self._is_decorated else None
         try:
-            # `bind` is slow, and the codec finds missing arguments, too.
+            # Call the slow `bind` only when necessary. The codec detects missing arguments, too.
             if kwargs or len(args) != len(self._positional):
                 arguments = dict(self._signature.bind(*args, **kwargs).arguments)
             else:
@@ -253,7 +255,9 @@ class TaskDecorator(Protocol):
 
 
 def add_task(tasks: dict[str, Task[..., Any]], task: Task[..., Any]) -> None:
-    """Refuses a second function of the same name. The functions of one factory differ only in their closures."""
+    """Adds a task, and refuses a second function of the same name. Functions from one factory differ only in their
+    closures, and count as different functions.
+    """
     other = tasks.get(task.name, task)
     if other._origin != task._origin or ("<" in task._origin[1] and other.function is not task.function):
         both = " and ".join(".".join(of._origin) for of in (other, task))

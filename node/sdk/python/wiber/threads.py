@@ -39,7 +39,9 @@ class _Loop(asyncio.SelectorEventLoop):
         return now()
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
-        """In asyncio's executor, a slow resolver would keep the process from ending."""
+        """Resolves in one of the library's threads, because in asyncio's executor a slow resolver would keep the
+        process from ending.
+        """
         return await off_loop(lambda: socket.getaddrinfo(host, port, **options))
 
 
@@ -60,14 +62,16 @@ _forks: dict[int, threading.Lock] = {}
 
 def _after_fork() -> None:
     global process
-    # A child that kept a worker's connection open would hide the worker's end from the cluster.
+    # Close the inherited sockets, because a child that kept a worker's connection open would hide the worker's end from
+    # the cluster.
     with open(os.devnull) as nothing:
         for inherited in process.sockets:
             if inherited.fileno() >= 0:
                 os.dup2(nothing.fileno(), inherited.fileno(), inheritable=False)
     if process.greenlets:
         process.greenlets.kill()
-    # Finalizers would change the epoll instance, which the child shares with its parent.
+    # Keep the inherited objects alive, because their finalizers would change the epoll instance that the child shares
+    # with its parent.
     _inherited.append(process)
     process = _Process()
 
@@ -77,7 +81,9 @@ if hasattr(os, "register_at_fork"):
 
 
 def this_process() -> _Process:
-    """Also notices a fork that has bypassed Python's hooks, as that of uWSGI does."""
+    """Returns the library's state for this process. Also detects a fork that has bypassed Python's hooks, as
+    uWSGI's does.
+    """
     if process.pid != os.getpid():
         with _forks.setdefault(os.getpid(), threading.Lock()):
             if process.pid != os.getpid():
@@ -87,7 +93,8 @@ def this_process() -> _Process:
 
 def _loop_for_handlers() -> asyncio.AbstractEventLoop:
     new = asyncio.new_event_loop()
-    # The import makes a lock, so it must follow gevent's patch. It fails once the exit has begun, as `to_thread` does.
+    # Import late, because the import creates a lock and must come after gevent's patch. The import fails once the exit
+    # has begun, as `to_thread` does.
     with contextlib.suppress(RuntimeError):
         from concurrent.futures import ThreadPoolExecutor
 
@@ -121,12 +128,12 @@ def loop(name: str = "wiber") -> asyncio.AbstractEventLoop:
 
 
 def _serve(loop: asyncio.AbstractEventLoop, name: str) -> None:
-    """Runs a loop again when a handler has stopped it."""
+    """Runs an event loop, and restarts it whenever a handler has stopped it."""
     while True:
         try:
             loop.run_forever()
         except (SystemExit, KeyboardInterrupt) as error:
-            # Under gevent, a signal's exception can arrive in any greenlet.
+            # Re-raise on the library's own loop: under gevent, a signal's exception can arrive in any greenlet.
             if name != HANDLERS:
                 raise
             logging.getLogger("wiber").warning("a handler's task or callback has raised %r; the worker goes on", error)
@@ -185,7 +192,8 @@ def give_up_pools_at_exit() -> None:
             if thread.daemon:
                 thread.join = functools.partial(join, thread, now() + _POOL_EXIT_SECONDS)
 
-    # The last function runs first. If the exit has begun, the pools are joined already.
+    # Register after the import, because exit functions run in reverse order. If the exit has begun, the pools are
+    # joined already.
     with contextlib.suppress(RuntimeError):
         from concurrent.futures import thread as pools
 
@@ -208,7 +216,7 @@ async def off_loop(work: Callable[[], T]) -> T:
 
 
 async def first_of(*works: Coroutine[Any, Any, object]) -> None:
-    """Waits until one of them has ended, and cancels the others."""
+    """Waits until one of the coroutines has ended, and cancels the others."""
     tasks = list(map(spawn, works))
     try:
         for task in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:

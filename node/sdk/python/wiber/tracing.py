@@ -72,7 +72,8 @@ class _Span:
         }
         self._job, self._parent = job, propagate.extract(without_own(job.headers)) if job else None
         creation = trace.get_current_span(self._parent).get_span_context()
-        # The messages of a batch carry the contexts in which they were made, and not that of their sending.
+        # The span that sends a batch is a client span, because each message carries the context in which it was
+        # created, and not this span's.
         sender = trace.SpanKind.CLIENT if attributes.get("messaging.batch.message_count") else trace.SpanKind.PRODUCER
         self._span = trace.get_tracer("wiber").start_span(
             f"{operation} {topic}" if topic else operation,
@@ -131,7 +132,8 @@ def suppressed() -> Iterator[None]:
         if _is_installed() and _has_provider():
             from opentelemetry import context, trace
 
-            # Some instrumentations ignore the key, and some samplers ignore the unsampled parent.
+            # Set both the suppression key and an unsampled parent: some instrumentations ignore the key, and some
+            # samplers ignore the parent.
             parent = trace.set_span_in_context(trace.NonRecordingSpan(trace.SpanContext(1, 1, is_remote=False)))
             stack.callback(context.detach, context.attach(context.set_value("suppress_instrumentation", True, parent)))
         yield

@@ -1,11 +1,12 @@
-"""Shares the children of `--processes` among several queues, so that no job waits here for a busy child.
+"""Shares the child processes of `--processes` among several queues, so that no job waits here for a busy child.
 
-The cluster limits each membership on its own, and an idle worker must listen to all its queues. So a job can arrive
-without a free child. Its queue then *rests*: it gives that job back as unsent, and gets no further ones. The resting
-queues take turns at the children that become free. Each joins again with a limit of so many jobs.
+The cluster limits each membership separately, and an idle worker must listen to all its queues. So a job can
+arrive when no child is free. Its queue then *rests*: the worker gives that job back as unsent, and takes no
+further jobs from the queue. The resting queues take turns at the children that become free. Each joins again,
+with a limit of as many jobs as there are free children.
 
-A job that goes back has used up a start of its queue's rate. So such a queue rests before it gets a job too many, and
-keeps one that has come nevertheless.
+A job that is given back has still counted towards its queue's rate limit. So a queue with a rate rests before it
+gets one job too many, and keeps such a job if it arrives anyway.
 """
 
 from __future__ import annotations
@@ -33,17 +34,25 @@ _SETTLE_SECONDS = 0.001
 
 
 def _places(concurrency: int, running: set[Lease]) -> int:
-    """A job that is being answered needs no child, so a join can overlap with its commit."""
+    """Returns how many more jobs a queue may take. Jobs that are being answered need no child, so they do not
+    count.
+    """
     return concurrency - len(running) + min(sum(lease.is_answering for lease in running), concurrency)
 
 
 def _has_rate(settings: dict[str, Any]) -> bool:
-    """Each lane can have a rate of its own."""
+    """Returns whether a rate limit may apply. That includes any queue with lanes, because each lane can have its
+    own rate.
+    """
     return any(map(settings.get, ("rate", "lane_rate", "lanes")))
 
 
 class Seat:
-    """One membership. `stop` gives back the jobs after a receipt, and `running` has those of earlier memberships, too."""
+    """One membership in a queue.
+
+    `stop` gives back the jobs that came after a given receipt. `running` also has the jobs of earlier
+    memberships.
+    """
 
     def __init__(
         self,
@@ -109,7 +118,8 @@ class Turns:
         """Returns the limit of a queue that joins after a rest."""
         is_alone = not (self._resting or any(of.held for of in self._open))
         if is_alone and self._is_brisk and not _has_rate(settings):
-            # Its children never become free all at once, so it would otherwise need a join for each job from now on.
+            # Give a lone, busy queue its full concurrency. Its children never become free all at once, so it would
+            # otherwise need to rejoin for each job.
             return concurrency
         return max(min(self._free(), _places(concurrency, running)), 1)
 
@@ -152,10 +162,11 @@ class Turns:
                 rested.give_back()
         is_awaited = any(of.wanted > 0 for of in self._resting)
         if free <= 0 and is_awaited:
-            # Otherwise each answer would bring the next job of the same queue.
+            # Rest the queues whose turn is over. Otherwise each answer would bring the next job of the same queue.
             self._rest(lambda of: bool(of.held) and of.since < turn_ago)
         elif now >= self._next_turn:
-            # A child whose job is being answered gets the next job of that membership.
+            # Do not count a child whose job is being answered as spare, because it gets the next job of the same
+            # membership.
             spare = free - sum(lease.is_answering for of in self._open for lease, _, _ in of.held)
             if not is_awaited:
                 self._rest(lambda of: of.can_grow(spare))

@@ -1,4 +1,6 @@
-"""The codec of a union. If several members can read a value's JSON, a note names the right one, and then its rivals."""
+"""The codec of a union. If several member types can read a value's JSON, a note names the right type first, and
+then the others.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +15,16 @@ from .notices import warn_once
 
 
 def _name_of(hint: Any) -> str:
-    """A name has no module, because that of a script differs in its worker."""
+    """Returns the name of a type without its module, because a script's module has a different name in its worker."""
     return re.sub(r"[\w<>]+\.", "", str(hint)) if typing.get_args(hint) else str(getattr(hint, "__name__", hint))
 
 
 def as_member(hint: Any, codec: Codec) -> Codec:
-    """Keeps a class from reading its rival, which this version of the program may lack. A renamed class still reads."""
+    """Wraps a member's codec so that it refuses a value that was sent as another member of the union.
+
+    This version of the program may lack that other member. A class that was only renamed can still read its
+    values.
+    """
     name = _name_of(hint)
 
     def load(sent: Any) -> Any:
@@ -61,7 +67,8 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         notes.adopt()
         doubt(":type" in notes.found)
         [first, *_], read = notes.run(choose, sent)
-        # A reader that ignores notes gets the first. That is bearable only between a value and its own text.
+        # A reader that ignores notes gets the first matching member. Allow that only if the two differ just as a value
+        # and its own text do.
         is_own_text = str in (type(value), type(read[first])) and str(value) == str(read[first])
         if first not in found and not is_own_text:
             raise Misfit(f"would arrive as {first}, which comes first in its union and looks the same in JSON")

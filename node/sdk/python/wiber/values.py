@@ -76,7 +76,7 @@ def _dump_float(value: Any) -> float:
 
 
 def _dump_timedelta(value: Any) -> Any:
-    # From about 270 years on, a float has no room for the microseconds.
+    # Check a long duration for changes, because from about 270 years on, a float cannot hold the microseconds.
     doubt(type(expect(value, timedelta)) is not timedelta or abs(value.days) > 50_000)
     return value.total_seconds()
 
@@ -97,7 +97,7 @@ def _moment(kind: Any) -> Codec:
             note("zone", zone)
         return value.isoformat()
 
-    # Python 3.10 does not read the Z that JavaScript writes.
+    # Replace the `Z` that JavaScript writes, because Python 3.10 cannot parse it.
     return _text(kind, write, lambda text: with_zone(kind.fromisoformat(text.replace("Z", "+00:00")), noted("zone")))
 
 
@@ -122,7 +122,7 @@ def _optional(codec: Codec) -> Codec:
 
 def _collection(kind: type, build: type, item: Codec) -> Codec:
     def dump(items: Any) -> list[Any]:
-        # These are iterable, but would arrive in pieces.
+        # Refuse strings, bytes and mappings: they are iterable, but would arrive split into their elements.
         expected = build if isinstance(items, str | bytes | Mapping) else kind
         if (given := type(expect(items, expected))) in _COLLECTIONS.values() and given is not build:
             note("collection", given.__name__)
@@ -235,7 +235,7 @@ class Compiler:
         if kind is typing.Literal:
             return _literal(of)
         if kind in (typing.Union, types.UnionType):
-            # `float` also takes an int, and `str` the member of an enum, so they come last.
+            # Try `float` and `str` last, because `float` also accepts an int, and `str` the member of an enum.
             members = sorted(
                 of, key=lambda one: one is float or (one is str and any(isinstance(other, EnumMeta) for other in of))
             )
@@ -302,7 +302,8 @@ class Compiler:
         hints = typing.get_type_hints(kind, localns={kind.__name__: kind}, include_extras=True)
         later: list[str] = []
         if issubclass(kind, dict):
-            # `__required_keys__` misses the marks in annotations that are strings.
+            # Read `Required` and `NotRequired` from the hints, because `__required_keys__` misses them in annotations
+            # that are strings.
             marks = {name: getattr(typing.get_origin(hint), "_name", "") for name, hint in hints.items()}
             names, listed = list(hints), vars(kind)["__required_keys__"]
             required = [of for of in names if marks[of] == "Required" or (of in listed and marks[of] != "NotRequired")]

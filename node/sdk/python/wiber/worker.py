@@ -162,7 +162,7 @@ class Worker:
 
     @property
     def _work(self) -> object:
-        """It is equal for workers that do the same with a job."""
+        """Returns a value that is equal for workers that handle a job in the same way."""
         return set(self._tasks) if self._tasks else getattr(inspect.unwrap(self.handler), "__code__", self.handler)
 
     @on_loop
@@ -191,7 +191,9 @@ class Worker:
         blocking(self._astop)(grace)
 
     async def _astop(self, grace: Seconds | None) -> None:
-        """An overridden `astop` may take no argument, as in version 0.2.0."""
+        """Calls `astop`. Passes `grace` only if it is given, because an override may take no argument, as in
+        version 0.2.0.
+        """
         await (self.astop() if grace is None else self.astop(grace))
 
     def __enter__(self) -> Self:
@@ -209,7 +211,7 @@ class Worker:
 
 
 def run(*workers: Worker) -> None:
-    """`wiber.run`, at its place in version 0.2.0."""
+    """The same as `wiber.run`. Version 0.2.0 had the function in this module."""
     from . import runner
 
     runner.run(*workers)

@@ -1,4 +1,4 @@
-/** A worker whose job ends only after a shutdown has begun. A timer keeps the process, as a server would. */
+/** A worker whose job ends only after a shutdown has begun. A timer keeps the process alive, as a server would. */
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "wiber";

@@ -1,4 +1,4 @@
-/** The CA and the login of a client. Both follow their files, so that a rotation needs no restart. */
+/** The CA and the login of a client. Both are reloaded from their files, so that a rotation needs no restart. */
 
 import { fs, types } from "./builtins.js";
 import { Connection, type Credentials } from "./connection.js";
@@ -20,7 +20,8 @@ function loginOf(user: string, password = ""): string {
 
 function readAgain(file: string | undefined, use: (text: string) => void): void {
   try {
-    // A pipe can be read only once. A file is empty while it is written, and no CA would mean those of the system.
+    // Reload only a regular file, because a pipe can be read only once. Ignore an empty file: it may be in the middle
+    // of a write, and an empty CA would select the system's CAs.
     const text = file && fs.statSync(file, { throwIfNoEntry: false })?.isFile() && fs.readFileSync(file, "utf8").trim();
     if (text) use(text);
   } catch (error) {
@@ -29,7 +30,10 @@ function readAgain(file: string | undefined, use: (text: string) => void): void 
 }
 
 export class Access {
-  /** It has the password, which `inspect` and `JSON.stringify` would show in any other kind of field. */
+  /**
+   * A `#` field, because it contains the password. `inspect` and `JSON.stringify` would show any other kind of
+   * field.
+   */
   readonly #credentials: Credentials;
   readonly #caFile: string | undefined;
   readonly #passwordFile: string | undefined;
@@ -46,7 +50,7 @@ export class Access {
     this.#passwordFile = file;
   }
 
-  /** Connects with the present CA. A password stays in use until a node refuses it. */
+  /** Connects with the current CA. The current password stays in use until a node refuses it. */
   async open(address: string): Promise<Connection> {
     const credentials = this.#credentials;
     const { login } = credentials;

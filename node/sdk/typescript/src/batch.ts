@@ -1,4 +1,7 @@
-/** The messages of a finish or a step. They share one commit, so the call that adds too much must fail, and not that commit. */
+/**
+ * The messages of a finish or a step. They share one commit, so the size is checked when a message is added: that
+ * call fails, and not the whole commit.
+ */
 
 import { TooLarge } from "./errors.js";
 import { asInvalid } from "./finality.js";

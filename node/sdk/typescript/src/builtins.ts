@@ -18,7 +18,10 @@ const perf: typeof import("node:perf_hooks") = builtin("node:perf_hooks") ?? req
 const timers: typeof import("node:timers") = builtin("node:timers") ?? require("node:timers");
 const util: typeof import("node:util") = builtin("node:util") ?? require("node:util");
 
-/** The fakes of Jest, Vitest and Sinon may be installed already. Their clock has the real functions. */
+/**
+ * Returns the real timer function. The fake timers of Jest, Vitest or Sinon may be installed already; their clock
+ * keeps the real functions.
+ */
 function real<Owner, Name extends keyof Owner & string>(owner: Owner, name: Name): Owner[Name] {
   return (owner[name] as { clock?: Record<string, Owner[Name]> }).clock?.[`_${name}`] ?? owner[name];
 }

@@ -14,7 +14,7 @@ export interface Enqueued {
   options: Omit<JobOptions, "name">;
 }
 
-/** @internal `messages` exists during a capture. */
+/** @internal The state of `capture`. `messages` is set only during a capture. */
 export const capturing = shared<{ messages?: Message[] }>("capture", {});
 
 /** @internal */

@@ -37,7 +37,7 @@ function forParent(child: ChildFields): JobFields {
   const advice = "from log format 6 on, a retry of the parent runs this child again";
   if (child.result_missing) return { ...child, result_missing: `${child.result_missing}; ${advice}` };
   if (child.state !== "dead") return child;
-  // An older node does not name the cause.
+  // Use a general text if the node is too old to name the cause.
   const lines = (child.error || "it has crashed, or was retried or purged").trim().split("\n");
   const named = lines.filter((text) => text.split(":")[0]?.split(".").at(-1) === child.error_kind);
   return { ...child, error: child.error_cause || (named.at(-1) ?? lines.at(-1)) };
@@ -52,7 +52,7 @@ export type ReadChildren = (query: {
 /** The counts of a join's children. `for await` gives each child, in the order of their list. */
 export class Children<Result = unknown> implements ChildCounts {
   declare readonly total: number;
-  /** Those that have not ended. */
+  /** The number of children that have not ended. */
   declare readonly open: number;
   declare readonly done: number;
   declare readonly dead: number;

@@ -61,7 +61,7 @@ export class Client {
     const { addresses, tls = env.WIBER_TLS_CA, user = env.WIBER_USER, password, timeoutMs = 10_000, ...others } = given;
     refuseOthers(others, "a client");
     const texts = (String(addresses ?? "") || env.WIBER_ADDR || DEFAULT_ADDRESSES).split(",");
-    // The text is not quoted, because it may contain a password.
+    // The error does not quote the address, because it may contain a password.
     if (/[@?=]/.test(texts.join()))
       throw new RangeError("an address is host:port, without a login; pass `user` and `password` for that");
     const access = new Access(tls, user || "", password);
@@ -150,7 +150,10 @@ export class Client {
   }
 }
 
-/** The copies of one version share their connections, so that a reload opens none. */
+/**
+ * The default clients, shared by all loaded copies of this library version, so that a hot reload opens no new
+ * connections.
+ */
 const defaults = shared("clients.0.4.0", new Map<string, Client>());
 
 /** Returns the client for the current environment variables. A queue without a client uses it. */

@@ -1,12 +1,13 @@
 /**
- * Reaches the nodes of one cluster, and of no other, and repeats a command until a node has decided it.
+ * Connects to the nodes of one cluster, and of no other, and retries a command until it gets a definite answer.
  *
- * A node of another cluster can take the address of a stopped one. After a restore, the same addresses rightly lead to a
- * new cluster. So the addresses vote, and only a majority of them, or of the last known members, makes the client change
- * its cluster.
+ * A node of another cluster can take the address of a stopped node. But after a restore, the same addresses rightly
+ * lead to a new cluster. So the client changes its cluster only if a majority of the addresses, or of the last
+ * known members, leads to the new one.
  *
- * A frozen node may carry out its copy of a command long after another node has. So a connection on which a change got
- * no answer is lost, and the next change first makes the cluster refuse everything from there.
+ * A frozen node may execute its copy of a command long after another node has executed the retry. So a connection
+ * on which a change got no answer counts as *lost*. Before the next change, the client *revokes* it: the cluster
+ * then refuses all commands from that connection.
  */
 
 import type { Access } from "./access.js";
@@ -20,11 +21,14 @@ import type { Commands } from "./message.js";
 import { Latch } from "./time.js";
 
 const REFRESH_MS = 5_000;
-/** A worker ends when it has been denied for so long. A shorter denial can be part of a change of passwords. */
+/** A worker ends after its login has been denied for this long. A shorter denial can be part of a password change. */
 export const DENIED_MS = 30_000;
-/** It also ends when only another cluster has answered for so long. Until then, a restored cluster may be starting. */
+/**
+ * A worker ends after only a different cluster has answered for this long. Until then, a restored cluster may be
+ * starting.
+ */
 const STRANDED_MS = 300_000;
-/** A producer that sends jobs by `PUBLISH` checks so often that its queue still exists. */
+/** The interval at which a producer that sends jobs by `PUBLISH` checks that its queue still exists. */
 const TRUST_MS = 100;
 const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
 const MAX_REVOKED_NAMES = 1_000;
@@ -52,22 +56,28 @@ interface Attempts {
 export interface Asking {
   /** The number of final lines. */
   count?: number;
-  /** An attempt without an answer may still take effect. Only the refusals in `final` rule that out. */
+  /**
+   * Whether the commands change something. An attempt without an answer may then still take effect, unless a
+   * refusal in `final` rules that out.
+   */
   changes?: boolean;
   final?: string[];
   /** The declarations of the queues that the commands need. */
   needs?: (string | undefined)[];
-  /** The commands add jobs to these queues, so a deleted one is declared again. */
+  /** Whether the commands add jobs to the queues in `needs`. A deleted queue is then declared again. */
   stores?: boolean;
   /** The commands change nothing, although their verb can. */
   reads?: boolean;
   /** A node's failure with this text throws `Unavailable` at once. */
   failsAt?: string;
-  /** Returns what a cluster before log format 5 gets instead. Without such a form, the request fails there. */
+  /**
+   * Returns the request for a cluster before log format 5. If there is no such form, the request fails on that
+   * cluster.
+   */
   older?: () => Request | undefined;
-  /** No other cluster gets the commands. */
+  /** The id of the only cluster that may get the commands. */
   cluster?: string;
-  /** Once it is set, a failed attempt is not repeated, and its `NodeFailed` is thrown. */
+  /** Once this latch is set, a failed attempt is not retried, and its `NodeFailed` is thrown. */
   until?: Latch;
 }
 
@@ -86,14 +96,20 @@ export class Cluster {
   #avoided = "";
   #hasMajority = false;
   #members: string[] = [];
-  /** The first and the last time at which only another cluster has answered, since this one last did. */
+  /**
+   * The first and the last time at which only a different cluster has answered, since the client's own cluster last
+   * did.
+   */
   #strandedMs: [number, number] | undefined;
   readonly #connections = new Set<Connection>();
   #link: Connection | undefined;
   #opening: Promise<Connection> | undefined;
   #census: Promise<void> | undefined;
   readonly #access: Access;
-  /** The names of the lost connections. No change is sent before they are revoked, so there are few. */
+  /**
+   * The names of the connections on which a change got no answer. There are few, because they are revoked before
+   * the next change.
+   */
   readonly #lost = new Set<string>();
 
   constructor(
@@ -112,12 +128,15 @@ export class Cluster {
     return this.#link?.hasRecords === false;
   }
 
-  /** Whether the client has long reached only another cluster, to which it may not change. */
+  /** Whether the client has long reached only a different cluster, to which it is not allowed to switch. */
   get isStranded(): boolean {
     return this.#strandedMs !== undefined && this.#strandedMs[1] - this.#strandedMs[0] >= STRANDED_MS;
   }
 
-  /** Returns a view whose requests give up when `until` is set, so that they keep no stopped worker's process. */
+  /**
+   * Returns a view whose requests give up when `until` is set, so that they do not keep a stopped worker's process
+   * alive.
+   */
   until(until: Latch | undefined): Asker {
     return {
       ask: (commands, asking) => this.ask(commands, { ...asking, until }),
@@ -125,7 +144,10 @@ export class Cluster {
     };
   }
 
-  /** Returns whether the cluster keeps the records of jobs. Unless it `asksAgain`, a no can be some seconds old. */
+  /**
+   * Returns whether the cluster keeps the records of jobs. Unless `asksAgain` is set, `false` may come from a cache
+   * and be some seconds old.
+   */
   async hasRecords(asksAgain = false, until?: Latch): Promise<boolean> {
     if (this.#link && !this.#link.isRetired && (this.#link.hasRecords || !asksAgain)) return this.#link.hasRecords;
     try {
@@ -136,7 +158,10 @@ export class Cluster {
     }
   }
 
-  /** Sends commands that are safe to repeat. A function makes them for the id of the cluster that gets them. */
+  /**
+   * Sends commands that are safe to repeat. If `commands` is a function, it is called with the id of the cluster
+   * that gets them.
+   */
   async ask(commands: Commands | ((cluster: string) => string), asking: Asking = {}): Promise<Answer> {
     refuseWhileCapturing();
     const attempts = { beganMs: performance.now(), count: 0 };
@@ -199,19 +224,22 @@ export class Cluster {
     return prepare();
   }
 
-  /** Notes the connection as lost if the change that has failed on it may still take effect. */
+  /** Marks the connection for revocation if the change that has failed on it may still take effect. */
   noteFailure(connection: Connection, error: unknown): void {
     if (error instanceof NodeFailed && error.mayBeDone && connection.name) this.#lost.add(connection.name);
   }
 
-  /** After a failure, no change may be sent. A cluster before log format 5 revokes nothing. */
+  /**
+   * Makes the cluster refuse all further commands from the lost connections. If this fails, the caller must not
+   * send its change. A cluster before log format 5 revokes nothing.
+   */
   async revokeLost(via: Connection): Promise<void> {
     const revoke = async () => {
       const names = [...this.#lost].slice(0, MAX_REVOKED_NAMES);
       try {
         await via.askIfKnown(`REVOKE ${names.join(" ")}\n`);
       } catch (error) {
-        // The change itself is not sent yet.
+        // Throw a new, plain failure, because the caller's change has not been sent yet and cannot take effect.
         throw error instanceof NodeFailed ? new NodeFailed(error.message) : error;
       } finally {
         via.revoking = undefined;
@@ -248,13 +276,16 @@ export class Cluster {
     if (until.isSet) throw error;
   }
 
-  /** Makes one attempt to open a connection of its own. */
+  /** Makes one attempt to open a connection that is not shared. */
   async open(asksFormat = false): Promise<Connection> {
     if (!this.id) await this.#countVotes();
     return this.#openAt(this.#next, asksFormat, this.given.length > 1);
   }
 
-  /** With `prefersLeader`, it moves on to the leader if that has a given address: a follower serves jobs a third slower. */
+  /**
+   * Connects to `address`. With `prefersLeader`, moves on to the leader if its address is among the given ones,
+   * because a follower serves jobs a third slower.
+   */
   async #openAt(address: string, asksFormat: boolean, prefersLeader: boolean): Promise<Connection> {
     let leader: string | null | undefined;
     let connection: Connection | undefined;
@@ -286,14 +317,17 @@ export class Cluster {
         return this.#openAt(address, asksFormat, false);
       });
     }
-    // A client that only subscribes has no shared connection that follows the members.
+    // Learn the members here, because a client that only subscribes has no shared connection that would track them.
     if (!asksFormat) void this.#learn(connection.members);
     this.#connections.add(connection);
     connection.closed.listen(() => this.#connections.delete(connection));
     return connection;
   }
 
-  /** Like `open`. A client that only waits must learn the other members, too. */
+  /**
+   * Like `open`, and also learns the other members, which a client that only waits for results needs for a
+   * failover.
+   */
   async openForWaits(): Promise<Connection> {
     await this.#sharedLink();
     return this.open();
@@ -392,7 +426,8 @@ export class Cluster {
       );
     const isUnanimous = votes.every((vote) => vote.cluster === first.cluster);
     if (this.id) {
-      // The addresses of former members stay silent for ever, and must not outvote a restored cluster.
+      // Count only the last known members here. The addresses of former members never answer, and must not prevent the
+      // switch to a restored cluster.
       const moved = votes.filter((vote) => this.#members.includes(vote.address));
       if (isUnanimous && 2 * moved.length > this.#members.length) this.#changeTo(first);
       return;

@@ -16,7 +16,7 @@ import { timedOut } from "./waits.js";
 
 const [RESULT_GROUP, RESULT_OFFSET, RESULT_ERROR] = ["job-group", "job-offset", "result-error"] as const;
 const OPEN: unknown[] = ["delayed", "waiting", "running", "retrying"];
-/** The waits of one client ask in turn, so that thousands of them do not delay its other requests. */
+/** Limits how many waits of one client poll at once, so that thousands of them do not delay its other requests. */
 const turns = new WeakMap<Cluster, Places>();
 
 /** Returns `first` and a `PUBLISH` for each message, or nothing if a job has options that need format 5. */
@@ -26,11 +26,14 @@ export function published(first: string, messages: Message[], ids: string[] = []
   return [joined(first, parts), messages.length + (first ? 1 : 0)];
 }
 
-/** Ends a job with its result as a further message. A result that cannot be stored must not repeat the job. */
+/**
+ * Ends a job, and stores its result as a further message. A result that cannot be stored must not make the job run
+ * again.
+ */
 export class Finish {
   #result: Message | undefined;
 
-  /** A text in the place of `result` says why the handler's value cannot be sent. */
+  /** If `result` is a text, it says why the handler's value cannot be sent. */
   constructor(
     private readonly job: Fields,
     result: Encoded | string | undefined,
@@ -171,7 +174,7 @@ export async function retry(cluster: Cluster, job: JobRef): Promise<boolean> {
   return (await ask("REDRIVE", dead_offset)).document<{ count: number }>().count > 0;
 }
 
-/** Lists delayed jobs, whose keys the cluster does not tell. */
+/** Lists delayed jobs. The cluster does not report their keys. */
 export async function delayed(cluster: Cluster, queue: string, limit: number): Promise<{ id: string; key: null }[]> {
   const answer = await cluster.ask(line(["DELAYED", queue], { limit }));
   return answer.document<{ id: string }[]>().map(({ id }) => ({ id, key: null }));
@@ -188,7 +191,7 @@ export async function scheduleOwner(cluster: Asker, name: string): Promise<strin
   }
 }
 
-/** Returns the options that give a schedule to a queue. Throws if that would take it from another one. */
+/** Returns the options that assign a schedule to a queue. Throws if another queue has a schedule of that name. */
 export async function scheduleTarget(cluster: Asker, queue: string, name: string, jobName?: string): Promise<object> {
   const owner = (await scheduleOwner(cluster, name)) ?? queue;
   if (owner !== queue) throw needsUpgrade(`${owner} has a schedule ${name}, so choose another name. Using it twice`);

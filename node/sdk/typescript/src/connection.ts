@@ -84,7 +84,7 @@ function failureOf(address: string, { lines }: Answer): Error {
 /** Commands that wait for their answer, in a linked list. */
 interface Waiting {
   count: number;
-  /** Short texts count their characters, which is much cheaper. */
+  /** The size of the commands. For short texts, this is the number of characters, which is much cheaper to count. */
   bytes: number;
   answer: Answer;
   resolve: ((answer: Answer) => void) | undefined;
@@ -112,7 +112,10 @@ async function connect(address: string, access: Credentials): Promise<[Socket, s
 
 export class Connection {
   cluster = "";
-  /** The name by which the cluster can be made to refuse this connection's changes. Older nodes take none. */
+  /**
+   * The name under which this connection can be revoked, so that the cluster refuses its changes. Older nodes
+   * accept no name.
+   */
   name = "";
   /** The revocation of the lost connections, which all calls that wait here share. */
   revoking: Promise<void> | undefined;
@@ -121,10 +124,13 @@ export class Connection {
   hasRecords = false;
   /** Whether a waiting command keeps the process alive. Nothing else of a connection does. */
   keepsProcess = true;
-  /** Takes the lines of a subscription or a membership. Nothing is read while it waits. */
+  /**
+   * Receives the lines of a subscription or a membership. The socket is not read while a returned promise is
+   * pending.
+   */
   onPush: ((text: string) => Promise<void> | undefined) | undefined;
   closesWhenSilent = true;
-  /** It gets no further commands, and is closed when it has answered the earlier ones. */
+  /** Whether the connection gets no further commands. It is then closed once the earlier ones are answered. */
   isRetired = false;
   silentTicks = 0;
   readonly closed = new Latch();
@@ -162,7 +168,7 @@ export class Connection {
     await this.ask(login).catch((error: Error) => {
       if (codeOf(error) === "unknown") throw new Denied("unauthorized: this node has no users");
       if (!/\b(AUTH|auth)\b/.test(error.message.replace(this.address, ""))) throw error;
-      // The server's answer quotes the login.
+      // Replace the error, because the server's answer quotes the login.
       throw new NodeFailed(`${this.address}: the answer is not that of a node; is this the client port?`);
     });
   }
@@ -293,7 +299,8 @@ export class Connection {
       // After a refused line that begins a batch, the node ends the connection.
       if (count < first.count && !(count === 1 && /^ERR usage: (BATCH|DONE)/.test(text))) return;
       this.#first = first.next;
-      // A request in the old heap would keep all later ones alive until a full collection.
+      // Unlink the request. Once it is in V8's old heap, it would keep all later requests alive until a full
+      // collection.
       first.next = undefined;
       if (!this.#first) {
         this.#last = undefined;

@@ -1,12 +1,18 @@
-/** Tells a node which jobs have reached a worker, so that it can tell a blocked handler from a frozen process. */
+/**
+ * Confirms to a node which jobs have reached a worker, so that the node can distinguish a blocked handler from a
+ * frozen process.
+ */
 
 import { performance } from "./builtins.js";
 import type { Connection } from "./connection.js";
 import { GROUP, line } from "./line.js";
 
-/** For 5 ms after a confirmation, the node takes further jobs for confirmed. */
+/** The minimum time between two confirmations. For 5 ms after one, the node treats further jobs as confirmed. */
 const CONFIRMED_MS = 4;
-/** The node gives back a job that has not reached its worker after 2 s or more. A worker pings twice a second. */
+/**
+ * A worker counts as stalled after this time; it pings twice a second. The node takes back a job that has not
+ * reached its worker after 2 s or more.
+ */
 export const STALL_MS = 1_500;
 
 export type Moment = readonly [monotonicMs: number, dateMs: number];
@@ -15,7 +21,10 @@ export function moment(): Moment {
   return [performance.now(), Date.now()];
 }
 
-/** Only the wall clock goes on while the machine is suspended. */
+/**
+ * Returns the milliseconds since a moment. It also uses the wall clock, the only one that runs while the machine is
+ * suspended.
+ */
 export function ageMs([monotonicMs, dateMs]: Moment): number {
   return Math.max(performance.now() - monotonicMs, Date.now() - dateMs);
 }
@@ -30,7 +39,10 @@ export class Contact {
     private readonly queue: string,
   ) {}
 
-  /** Await it before a handler can block the event loop. The refusal of an older node does no harm. */
+  /**
+   * Confirms the received jobs to the node. Await it before a handler can block the event loop. An older node
+   * refuses the command, which does no harm.
+   */
   confirm(): Promise<void> | undefined {
     const nowMs = performance.now();
     if (nowMs - this.#confirmedMs < CONFIRMED_MS) return undefined;
@@ -38,7 +50,7 @@ export class Contact {
     return this.connection.tell(line(["TAKEN", this.queue, GROUP]));
   }
 
-  /** Returns whether the worker has just been frozen or blocked, so that a job may have gone to another one. */
+  /** Returns whether the worker has just been frozen or blocked, so that a job may have gone to another worker. */
   hasStalled(): boolean {
     const nowMs = performance.now();
     if (ageMs(this.#ran) > STALL_MS) this.#doubtsUntilMs = nowMs + STALL_MS;

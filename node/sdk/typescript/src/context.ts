@@ -18,9 +18,12 @@ interface Sentry {
 type Carrier = { version: string } & Record<string, { acs?: Sentry }>;
 
 const FLUSH_MS = 2_000;
-/** The context in which the library was loaded. A worker may be created in that of a request. */
+/**
+ * The async context in which the library was loaded. Jobs start from it, because a worker may be created in the
+ * context of a request.
+ */
 const root = new hooks.AsyncResource("wiber");
-// It stays usable, and Jest does not list it as an open handle.
+// Mark the resource as destroyed, so that Jest does not list it as an open handle. It stays usable.
 root.emitDestroy();
 const newResource = () => new hooks.AsyncResource("wiber.attempt");
 
@@ -29,7 +32,10 @@ function sentry(): Sentry | undefined {
   return all?.[all.version]?.acs;
 }
 
-/** Keeps what `work` sets with `AsyncLocalStorage.enterWith` or `Sentry.setUser` from any other job. */
+/**
+ * Runs `work` in a new context, so that what it sets with `AsyncLocalStorage.enterWith` or `Sentry.setUser` does
+ * not leak into other jobs.
+ */
 export function inFreshContext<T>(work: () => T): T {
   const resource = root.runInAsyncScope(newResource);
   const tracker = sentry();
@@ -47,7 +53,10 @@ export function withoutSentrySpans<T>(work: () => T): T {
   });
 }
 
-/** Sends an error to Sentry, if the program has started that. Waits for it, because the process may be about to exit. */
+/**
+ * Sends an error to Sentry, if the program has started Sentry. Waits until it is sent, because the process may be
+ * about to exit.
+ */
 export async function track(error: Error, tags: Record<string, string | number | undefined>): Promise<void> {
   const scope = sentry()?.getCurrentScope();
   scope?.captureException(error, { mechanism: { type: "wiber", handled: false }, captureContext: { tags } });

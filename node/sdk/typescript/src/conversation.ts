@@ -16,7 +16,7 @@ export function checkPerson(name: string): void {
     throw new RangeError("a person's name has 1 to 244 bytes and no control characters");
 }
 
-/** Returns the topic in which two people meet, such as `dm:ada:bob`, whichever of them is named first. */
+/** Returns the topic of two people's conversation, such as `dm:ada:bob`. The order of the two names does not matter. */
 export function conversation(one: string, other: string): string {
   checkPerson(one);
   checkPerson(other);

@@ -15,7 +15,7 @@ export function shareClasses(classes: Record<string, { prototype: object }>): vo
     Object.defineProperty(type, "name", { value: name });
     Object.defineProperty(type, Symbol.hasInstance, {
       value(this: object, value: unknown) {
-        // A program's subclass inherits this method.
+        // A program's own subclass inherits this method, and must get the normal `instanceof`.
         if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value);
         return typeof value === "object" && value !== null && mark in value;
       },

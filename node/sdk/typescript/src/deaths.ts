@@ -12,7 +12,7 @@ import type { Fields } from "./message.js";
 import { used } from "./middleware.js";
 import { after, Latch } from "./time.js";
 
-/** After 60 s, the cluster offers a crashed job to another worker. */
+/** The time limit for the hooks of a dead job. After 60 s, the cluster offers a crashed job to another worker. */
 const HOOKS_MS = 30_000;
 const ASK_MS = 2_000;
 
@@ -70,7 +70,10 @@ async function nextCrashed(shift: Shift, cluster: Asker, queue: string): Promise
   return shift.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
 }
 
-/** Before log format 5, a node may be too old to mark a last attempt. Then the queue's limit tells. */
+/**
+ * Reads the queue's limit of attempts. Needed before log format 5, where a node may be too old to mark a job's last
+ * attempt.
+ */
 export async function learnLimit(shift: Shift, cluster: Asker, name: string): Promise<void> {
   const listed = (await cluster.hasRecords()) ? undefined : await cluster.ask(line(["QUEUES"], { name }));
   shift.maxDeliveries = listed?.document<{ max_deliveries: number }[]>()[0]?.max_deliveries;

@@ -38,8 +38,9 @@ export class Declarations {
   }
 
   /**
-   * Declares a queue, or returns `undefined` if that is done. With `trustMs`, also checks that the queue still exists,
-   * unless the last check is younger. A `PUBLISH` needs that, because it would create a topic that keeps done jobs.
+   * Declares a queue, or returns `undefined` if it is declared already. With `trustMs`, also checks that the queue
+   * still exists, unless the last check is more recent than that. A `PUBLISH` needs this check, because on a
+   * deleted queue it would create a plain topic that keeps done jobs.
    */
   ensure(declaration: string, trustMs?: number, until?: Latch): Promise<void> | undefined {
     const known = this.#known.get(declaration);
@@ -52,7 +53,8 @@ export class Declarations {
         await (known ? this.#check(cluster, declaration, known) : this.#send(cluster, declaration));
       } catch (error) {
         if (!known) this.#known.delete(declaration);
-        // The other requests that share this declaration try again.
+        // If this worker has stopped, throw `NodeFailed`, so that the other requests that share this declaration try
+        // again.
         throw until?.isSet ? new NodeFailed(`a stopped worker has not declared its queue: ${error}`) : error;
       } finally {
         declared.pending = undefined;
@@ -86,7 +88,8 @@ export class Declarations {
 
   async #send(cluster: Asker, declaration: string, by = "use"): Promise<void> {
     const [name, isReader] = [queueOf(declaration), declaration.endsWith(READER)];
-    // Before log format 5, each declaration applies its settings.
+    // Before log format 5, every declaration applies its settings. So a reader declares the queue only if it is
+    // missing.
     if (isReader && !(await cluster.hasRecords())) {
       if ((await cluster.ask(line(["QUEUES"], { name }))).document<unknown[]>().length > 0) return;
     }
@@ -107,7 +110,8 @@ export class Declarations {
       declared.checkedMs = performance.now();
     } catch (error) {
       if (!(error instanceof Denied)) throw error;
-      // The list also leaves out a queue to which the user may only publish.
+      // Only warn, because the queue may still exist: the list of queues also leaves out a queue to which the user may
+      // only publish.
       log.warn(`the queue ${queueOf(declaration)} was deleted or changed, and cannot be declared: ${error.message}`);
       declared.checkedMs = Number.POSITIVE_INFINITY;
     }

@@ -2,9 +2,12 @@
 
 import { inspect, types } from "./builtins.js";
 
-/** So many characters of an error's start, and of its end, fit into a line. The node cuts it further. */
+/**
+ * How many characters from the start of an error, and how many from its end, fit into a line. The node shortens it
+ * further.
+ */
 export const ERROR_HALF = 32_768;
-/** Further causes are left out. */
+/** The maximum number of errors to describe. Further causes are left out. */
 const MAX_ERRORS = 10;
 const FACTS = ["code", "errno", "status", "statusCode"];
 
@@ -28,7 +31,7 @@ function textOf(error: unknown, seen: Set<unknown>): string {
   }
   seen.add(error);
   const [stack, message] = [String(error.stack ?? ""), String(error.message)];
-  // The stack begins with the name and the message that the error had when it was made.
+  // Cut off the start of the stack, which repeats the name and the message that the error had when it was created.
   const body = stack.includes(message) ? stack.slice(message ? stack.indexOf(message) + message.length : 0) : stack;
   const frames = body.includes("\n    at ") ? body.slice(body.indexOf("\n    at ")) : "";
   let text = `${kindOf(error) ?? "Error"}${message && `: ${message}`}${frames}${factsOf(error, FACTS)}`;

@@ -42,7 +42,7 @@ export class TooLarge extends Refused {}
 /** The cluster was restored, or the topic began at offset 1 again. The subscription can go on. */
 export class Restarted extends WiberError {}
 
-/** Records were deleted before the subscription came to them. It can go on. */
+/** Records were deleted before the subscription reached them. The subscription can go on. */
 export class Skipped extends WiberError {}
 
 /** The job is a dead letter. The message has its last error. */
@@ -57,7 +57,7 @@ export class JobCancelled extends WiberError {
   declare successor?: string;
 }
 
-/** A limit has deleted the job. In a handler: the job is no longer this worker's, and may run elsewhere. */
+/** A limit has deleted the job. In a handler: the job no longer belongs to this worker, and may run elsewhere. */
 export class JobLost extends WiberError {}
 
 /** The job is unknown or has ended, and its result is not stored. */
@@ -102,7 +102,10 @@ export class Sleeping extends Named {
 /** Makes the job a dead letter now. */
 export class Reject extends Named {}
 
-/** The data does not fit its task, step or wait. An enqueue stores nothing. Stored data fails the attempt, and a new value the job. */
+/**
+ * The data does not fit its task, step or wait. An enqueue then stores nothing. If stored data does not fit, the
+ * attempt fails. If a new value does not fit, the job is dead.
+ */
 export class InvalidData extends Reject {}
 
 /** The worker has no task with the job's name. That fails only the attempt, because a deploy may be half done. */

@@ -11,14 +11,14 @@ async function recordOf(cluster: Asker, { topic, id, offset }: Fields): Promise<
   return (await cluster.ask(line(["JOB", topic, id], { serial: 2 * offset }), { reads: true })).document() ?? {};
 }
 
-/** Returns whether the job's answer may start another job that must not run beside it. */
+/** Returns whether answering this job may start another job that must not run at the same time. */
 export async function excludesOthers(cluster: Asker, job: Fields): Promise<boolean> {
   try {
     const listed = job.key ? await cluster.ask(line(["QUEUES"], { name: job.topic })) : undefined;
     if (listed?.document<{ order: string }[]>()[0]?.order === "key") return true;
     if (!(await cluster.hasRecords())) return false;
     const { unique, text, base64 } = await recordOf(cluster, job);
-    // The record of a purged job does not show its name.
+    // Assume a unique name if the job has no data, because the record of a purged job does not show its name.
     return Boolean(unique) || (text ?? base64) === undefined;
   } catch (error) {
     log.info(`cannot find out whether other jobs wait for the job ${job.id}: ${error}`);
@@ -26,7 +26,7 @@ export async function excludesOthers(cluster: Asker, job: Fields): Promise<boole
   }
 }
 
-/** Log format 5 takes a job that a step enqueues under its own job's unique name for a duplicate. */
+/** Warns if a step enqueues a job under its own job's unique name. Log format 5 drops such a job as a duplicate. */
 export async function warnOfDroppedSuccessor(cluster: Asker, job: Fields, title: string, parts: Part[]): Promise<void> {
   const own = parts.filter(({ message }) => message.topic === job.topic).map(({ message }) => message.given.options);
   const names = own.filter((of) => of.unique !== undefined && of.onDuplicate !== "replace").map((of) => `${of.unique}`);

@@ -1,4 +1,4 @@
-/** Marks the errors after which another attempt would be in vain, or would repeat the function of a step. */
+/** Marks the errors after which another attempt would be useless, or would repeat the function of a step. */
 
 import { types } from "./builtins.js";
 import { shared } from "./copies.js";
@@ -6,9 +6,9 @@ import { current } from "./current.js";
 import { Defer, Reject, Retry, TooLarge } from "./errors.js";
 import { log } from "./log.js";
 
-/** Further causes are not looked at. */
+/** The maximum number of causes of an error to inspect. */
 const MAX_CAUSES = 1_000;
-/** For the error of a child, the value is the name of its join. */
+/** The errors that are marked as final. For the error of a child, the value is the name of its join. */
 const marked = shared("final errors", new WeakMap<object, string | undefined>());
 const invalid = shared("invalid messages", new WeakSet<object>());
 /** The errors about data that another version of the program may understand. They are not final. */
@@ -38,13 +38,13 @@ export function isRefusal(error: unknown): boolean {
   );
 }
 
-/** If the handler lets this error pass, its job is dead at once. */
+/** Marks an error as final: if the handler does not catch it, its job is dead at once. */
 export function final<T extends Error>(error: T, join?: string): T {
   marked.set(error, join);
   return error;
 }
 
-/** Returns whether a handler's error makes its job dead, and the join that a retry must mend. */
+/** Returns whether a handler's error makes its job dead, and the join whose failed children a retry must run again. */
 export function finalityOf(error: unknown): { isFinal: boolean; join: string | undefined } {
   const causes = [...causesOf(error)];
   const hasFinalCause = causes.some((cause) => marked.has(cause) || cause instanceof TooLarge);

@@ -32,7 +32,7 @@ export interface WaitOptions {
   ahead?: boolean;
 }
 
-/** Names a job. Another program gets the same with `Queue.job(id)`. */
+/** Refers to a job. Another program can get a handle for the same job with `Queue.job(id)`. */
 export class JobHandle<Result = unknown> {
   readonly queue: string;
   readonly id: string;
@@ -54,20 +54,26 @@ export class JobHandle<Result = unknown> {
     this.#job = { queue, id, cluster: cluster.id, serial, offset };
   }
 
-  /** Each request begins here. It would not find a job whose step is not stored. */
+  /**
+   * The cluster, for each request of this handle. Checks first that the job's step is stored, because the request
+   * would not find the job otherwise.
+   */
   get #cluster(): Cluster {
     if (!this.#step || this.#step.state === "stored") return this.#home;
     const problem = `the job ${this.id} does not exist until the step ${this.#step.name} is stored`;
     throw new WiberError(`${problem}; return its id from the step, or wait for it with job.join`);
   }
 
-  /** Returns the job's record, or `undefined` for a job that the cluster does not know, or no longer. */
+  /** Returns the job's record, or `undefined` if the cluster does not know the job or has deleted it. */
   async get(): Promise<JobRecord<Result> | undefined> {
     const job = await this.#ask("");
     return job ? recordOf(job) : undefined;
   }
 
-  /** Returns `undefined` for a job that the cluster does not know, or no longer. Only `get` tells sleeping from retrying. */
+  /**
+   * Returns the job's state, or `undefined` if the cluster does not know the job or has deleted it. A sleeping job
+   * counts as retrying; only `get` tells them apart.
+   */
   async state(): Promise<JobState | undefined> {
     if (!(await this.#cluster.hasRecords())) return (await compat.look(this.#cluster, this.#job)).state;
     const state = (await this.#ask(""))?.state;
@@ -97,7 +103,7 @@ export class JobHandle<Result = unknown> {
     }
   }
 
-  /** Runs a delayed or retrying job now, and a dead one again. Returns whether it has done so. */
+  /** Runs a delayed or retrying job now, and runs a dead job again. Returns whether it has done so. */
   async retry(): Promise<boolean> {
     if (!(await this.#cluster.hasRecords(true))) return compat.retry(this.#cluster, this.#job);
     return Boolean((await this.#ask(" --retry"))?.count);
@@ -115,7 +121,8 @@ export class JobHandle<Result = unknown> {
       return Boolean(steered?.count) || steered?.state === "cancelled";
     } catch (error) {
       if (codeOf(error) !== "forbidden") throw error;
-      // With the older verbs, `publish` and `subscribe` are enough to cancel a plain delayed message.
+      // Fall back to the older commands, with which the rights `publish` and `subscribe` are enough to cancel a plain
+      // delayed message.
       return compat.cancel(this.#cluster, { ...this.#job }).catch((other) => {
         throw codeOf(other) === "forbidden" ? error : other;
       });
@@ -168,7 +175,7 @@ export class JobHandle<Result = unknown> {
     }
   }
 
-  /** Makes the handle name this job, also when its id is used again. */
+  /** Pins the handle to this job, even if a later job reuses its id. */
   #keepTo({ serial, offset }: JobFields): void {
     if (serial !== undefined && (serial !== this.#job.serial || this.#job.cluster !== this.#cluster.id))
       Object.assign(this.#job, { cluster: this.#cluster.id, serial, offset });

@@ -37,11 +37,14 @@ export interface Change {
   what: string;
 }
 
-/** `JSON.stringify` reports a cycle, so the search need only end. */
+/** The depth limit only has to end the search in a cyclic value. `JSON.stringify` then reports the cycle. */
 const MAX_DEPTH = 1_000;
 const here = (what: string): Change => ({ path: "", what });
 
-/** @internal Returns the first change. With `onlyLosses`, a `toJSON` and the end of an object's class are none. */
+/**
+ * @internal Returns the first change that JSON makes to `value`. With `onlyLosses`, calling `toJSON` and dropping
+ * an object's class do not count.
+ */
 export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change | undefined {
   if (typeof value === "number") return Number.isFinite(value) ? undefined : here(`${value}, which arrives as null`);
   if (typeof value === "function" || typeof value === "symbol" || typeof value === "bigint")
@@ -62,7 +65,7 @@ export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change
     if (types.isDate(value) && Number.isNaN(value.getTime())) return here("an invalid Date, which arrives as null");
     return onlyLosses ? undefined : here(`of the class ${name()}, but arrives as ${typeof (value as Date).toJSON()}`);
   }
-  // Jest has an `Object` of its own, so a plain object is known by the length of its chain.
+  // Recognise a plain object by the length of its prototype chain, because Jest has its own `Object`.
   if (type && Object.getPrototypeOf(type)) {
     if (Object.prototype.toString.call(value) !== "[object Object]")
       return here(`of the class ${name()}, which JSON cannot carry`);
@@ -76,12 +79,15 @@ export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change
   return undefined;
 }
 
-/** @internal Returns a class or a property of `sent` that the handler does not get. A schema's other conversions are wanted. */
+/**
+ * @internal Returns a class or a property of `sent` that the handler does not get. A schema's other conversions are
+ * intended, and are not reported.
+ */
 export function lossIn(sent: unknown, arrived: unknown, depth = 0): Change | undefined {
   if (typeof sent !== "object" || sent === null || depth > MAX_DEPTH || ArrayBuffer.isView(sent)) return undefined;
   const name = Object.getPrototypeOf(sent)?.constructor?.name ?? "Object";
   const isObject = typeof arrived === "object" && arrived !== null;
-  // The same value on both sides stands for its JSON, which has no class.
+  // If `arrived` is the very same value as `sent`, it stands for the JSON of that value, which has no class.
   const kept = sent !== arrived && isObject && Object.getPrototypeOf(arrived)?.constructor?.name;
   if (name !== "Object" && name !== "Array") return kept === name ? undefined : here(`its class ${name}`);
   if (!isObject || (kept && kept !== name)) return undefined;

@@ -21,13 +21,15 @@ const parentOf = (pid: number) => Number(/^PPid:\s*(\d+)/m.exec(about(pid, "stat
 /** Calls `onEnd` when the shell of an npm script, which waits for this process, has ended. */
 export function watchLauncher(onEnd: () => void): void {
   const script = process.env.npm_lifecycle_script;
-  // A program that a script starts in the background is meant to outlive it.
+  // Do not watch a script that starts its program in the background, because that program is meant to outlive the
+  // script.
   if (!script || /(?<![&>])&(?!&)|\b(nohup|setsid)\b/.test(script)) return;
   const child = /\/tsx(\0|\/dist\/cli)/.test(about(process.ppid, "cmdline")) ? process.ppid : process.pid;
   const shell = parentOf(child);
   if (!about(shell, "cmdline").includes(`sh\0-c\0${script}`)) return;
   const watch = setInterval(() => {
-    // A failed read, as without a free file descriptor, proves nothing.
+    // Keep waiting if the read has failed (NaN), for example for lack of file descriptors: that does not prove that the
+    // shell has ended.
     if ([shell, Number.NaN].includes(parentOf(child))) return;
     clearInterval(watch);
     onEnd();

@@ -37,7 +37,10 @@ import { Steps } from "./steps.js";
 import { after, Latch, type Places, sleep } from "./time.js";
 import { inConsumerSpan } from "./tracing.js";
 
-/** Only the answer to an extension tells of a cancellation. After the loss of a node, the cluster waits just 6 s for one. */
+/**
+ * The usual and the urgent interval between extensions. A worker learns of a cancellation only from the answer to
+ * an extension. After the loss of a node, the cluster waits just 6 s for an extension.
+ */
 const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
 /** After `maxRunMs` or the start of a sleep, a handler has this long to stop. */
 const STOP_MS = 5_000;
@@ -50,16 +53,16 @@ export interface Shift {
   routeOf(name: string | undefined): Route;
   onDead: DeadHook | undefined;
   maxRunMs: number;
-  /** The queue's limit of attempts, where the nodes may not mark the last one. */
+  /** The queue's limit of attempts. Set only if the nodes may be too old to mark a job's last attempt. */
   maxDeliveries: number | undefined;
   maxMessageBytes: number;
   places: Places;
-  /** Gives the place of a handler that cannot be stopped to the next job. The worker's end calls `giveUp`. */
+  /** Frees the slot of a handler that cannot be stopped for the next job. `giveUp` is called when the worker ends. */
   replace(ended: Latch, giveUp: () => void): void;
   stopping: Latch;
-  /** The grace time is over, and the handlers have had their moment to end. */
+  /** Set when the grace time is over, and the handlers have had a short time to stop. */
   abandoning: Latch;
-  /** The last answers have had their time, too, and are not repeated. */
+  /** Set when the time for sending the last answers is over, too. They are then no longer retried. */
   givingUp: Latch;
 }
 
@@ -67,17 +70,20 @@ type Failure = { error: unknown };
 type Ended = { value: unknown } | Failure;
 
 export class Lease implements Run {
-  /** It ends before any answer but a finish, because such an answer can bring the job back at once. */
+  /**
+   * Whether a redelivery of the job joins this lease instead of starting a new run. Turned off before any answer
+   * except a finish, because such an answer can make the cluster redeliver the job at once.
+   */
   takesReceipts = true;
   readonly ended = new Latch();
   readonly #taken = moment();
   #isWatched = false;
-  /** Whether the handler has ignored `maxRunMs`, and keeps its job without a place. */
+  /** Whether the handler has ignored `maxRunMs`. It then keeps its job, but no longer occupies a slot. */
   #isStuck = false;
-  /** It exists while the handler runs. */
+  /** Set only while the handler runs. */
   #running: { startedMs: number; end(ended: Ended): void } | undefined;
   #cancelDeadline: (() => void) | undefined;
-  /** It is made at its first use, because that takes longer than the rest of a short job. */
+  /** Created at its first use, because creating it takes longer than the rest of a short job. */
   #stop: AbortController | undefined;
   stopReason: Error | undefined;
   readonly #route: Route;
@@ -110,7 +116,8 @@ export class Lease implements Run {
   get isLastAttempt(): boolean {
     const { last, delivery, headers } = this.delivery;
     if (last || headers?.["job-max-deliveries"]) return last === true;
-    // A job of a schedule or of another program does not carry the limit of its task.
+    // Use the task's or the queue's limit, because a job from a schedule or another program does not carry its task's
+    // limit.
     return [this.#route, this.shift].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
   }
 
@@ -148,7 +155,7 @@ export class Lease implements Run {
     this.#stop?.abort(reason);
   }
 
-  /** A wait or a join has ended the run. A handler that goes on all the same loses its place. */
+  /** Called when a wait or a join has ended the run. A handler that keeps running anyway loses its slot. */
   leave(reason: Error): void {
     this.takesReceipts = false;
     const abandon = () => {
@@ -175,14 +182,18 @@ export class Lease implements Run {
     else begin();
   }
 
-  /** First asks the cluster if the job can have gone to another worker, on its way or while it waited for a place. */
+  /**
+   * Starts the handler. First checks with the cluster if the job was delayed, in transit or waiting for a free
+   * slot, for so long that another worker may have it.
+   */
   async #begin(known: Moment): Promise<void> {
     let [confirmed, patienceMs] = [known, STALL_MS];
     while (ageMs(confirmed) > patienceMs && !(this.stopping || this.stopReason)) {
       const [{ receipt, topic }, asked] = [this.delivery, moment()];
       try {
         await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.stopping });
-        // The process can freeze before it reads this answer, too. A slow cluster must not prevent the start.
+        // Check the age again, because the process can also freeze before it reads this answer. Double the allowed age,
+        // so that a slow cluster does not prevent the start.
         [confirmed, patienceMs] = [asked, 2 * patienceMs];
       } catch (error) {
         log.info(`cannot extend ${this.title} before its start: ${error}`);
@@ -210,7 +221,7 @@ export class Lease implements Run {
       store?.reporter.ended.set();
       if (store?.postponed) {
         this.takesReceipts = false;
-        // If the wait or the join is over by now, the job runs again.
+        // If the wait or the join is over by now, give the job back so that it runs again.
         if (!(await store.fallAsleep())) await this.#giveBack(new Defer(0));
       }
       if (store?.isAnswered) return await this.#reportLeaving(store.over, ended);
@@ -219,7 +230,8 @@ export class Lease implements Run {
       if (failure?.error instanceof Defer) this.#steps?.warnOfCaught("the deferral");
       if (failure && this.stopReason) {
         log.info(`${this.title} was stopped: ${this.stopReason}`);
-        // A promise has no stack, but the error of the aborted call shows where the handler was.
+        // Add the handler's own error to the stack: a promise has no stack, but the error of the aborted call shows
+        // where the handler was.
         if (this.stopReason instanceof TimedOut && failure.error !== this.stopReason)
           this.stopReason.stack += `\nthe handler has ended with ${described(failure.error)[0]}`;
         failure = { error: this.#verdictOn(this.stopReason) };
@@ -235,7 +247,10 @@ export class Lease implements Run {
     return failure;
   }
 
-  /** Returns what a stop counts as. Only `maxRunMs` is the handler's own failure. */
+  /**
+   * Returns the error that counts for a stopped attempt. Only exceeding `maxRunMs` counts as the handler's own
+   * failure.
+   */
   #verdictOn(reason: Error): Error {
     const [unstored] = this.#steps?.store.unstored.values() ?? [];
     if (reason instanceof TimedOut) return unstored ?? reason;
@@ -274,7 +289,10 @@ export class Lease implements Run {
     });
   }
 
-  /** Gives up a handler that ignores its signal, unless the next job of its key or unique name would run beside it. */
+  /**
+   * Gives up a handler that ignores its signal, unless the next job with its key or unique name would then run
+   * concurrently.
+   */
   async #abandon(): Promise<void> {
     const { cluster, stopping } = this.shift;
     const end = () => this.#running?.end({ error: this.stopReason });
@@ -309,7 +327,7 @@ export class Lease implements Run {
     return ("value" in ended && unseen) || ended;
   }
 
-  /** Begins after the first pause, which most jobs do not reach. */
+  /** Extends the job's deadline regularly. Called only after the first pause, which most jobs do not outlast. */
   async #extend(pauseMs: number): Promise<void> {
     let [waitedMs, timeoutMs, expired] = [0, this.delivery.ack_timeout_ms, ""];
     do {
@@ -325,9 +343,10 @@ export class Lease implements Run {
           ).document();
           pauseMs = Math.min(HURRIED_MS, timeoutMs / 3);
         } catch (error) {
-          // Further extensions keep its key and its unique name until the handler has ended.
+          // Stop the handler, but keep extending the job, so that it keeps its key and its unique name until the
+          // handler has ended.
           if (codeOf(error) === "cancelled") this.abort(new JobCancelled("the job was cancelled"));
-          // The next pause gives a new delivery the time to arrive.
+          // Only remember that the receipt has expired. The next pause gives a redelivery of the job time to arrive.
           else if (endsDelivery(error, topic)) expired = receipt;
           else log.info(`cannot extend ${this.title}: ${error}`);
         }
@@ -391,7 +410,7 @@ export class Lease implements Run {
       );
     const isFinal = isFinalError || Boolean(refused);
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
-    // The job is still held, so if the process dies in a hook, the job is reported again.
+    // Run the hooks before answering. If the process dies in a hook, the job is then reported again.
     if (isDead && !this.#steps?.dueRetries.has(join)) await reportDeath(this.shift, this.#job, error);
     this.takesReceipts = false;
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
@@ -412,13 +431,13 @@ export class Lease implements Run {
     try {
       await this.#answer(line(["FAIL", topic], { ...options, join: escaped(join, "a name") }), asking);
     } catch (refusal) {
-      // An older node does not know the option.
+      // If an older node does not know the option that names the join, answer again without it.
       if (!(join && codeOf(refusal) === "usage")) throw refusal;
       await this.#answer(line(["FAIL", topic], options), asking);
     }
   }
 
-  /** Repeats an answer through an outage, because the node would hold a job without one for `maxRunMs`. */
+  /** Retries an answer through an outage, because the node would keep an unanswered job assigned for `maxRunMs`. */
   async #answer(command: string, asking: Asking): Promise<void> {
     for (;;) {
       try {

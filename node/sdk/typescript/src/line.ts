@@ -70,7 +70,10 @@ export function line(words: (string | number)[], options: Record<string, unknown
   return `${command}\n`;
 }
 
-/** Returns one option with a space before it, or nothing. The path of each job uses this, because `line` is slow. */
+/**
+ * Returns one option with a space before it, or nothing. The code that runs for every job uses this, because `line`
+ * is slow.
+ */
 export function option(name: string, value: string | number | undefined): string {
   return value === undefined ? "" : ` --${name} ${value}`;
 }

@@ -11,7 +11,7 @@ export interface Logger {
   info(text: string): void;
 }
 
-/** Beyond so many, the warnings are forgotten, and appear once more. */
+/** The maximum number of remembered warnings. Beyond it, they are forgotten, and appear once more. */
 const MAX_WARNED = 1_000;
 const warned = new Set<string>();
 const current = shared<{ logger: Logger }>("log", {
@@ -37,7 +37,7 @@ function write(level: keyof Logger, text: string): void {
   try {
     (logger[level] ?? logger.warn).call(logger, text);
   } catch (error) {
-    // A broken logger must not leave a job without its answer.
+    // Fall back to stderr, because a broken logger must not keep a job from being answered.
     process.stderr.write(`wiber: ${text}\nwiber: the logger has failed: ${error}\n`);
   }
 }

@@ -1,11 +1,11 @@
-/** Keeps a password off the network, unless the node can take it in no other way. */
+/** Sends a password unencrypted only if the node accepts it in no other way. */
 
 import type { Socket } from "node:net";
 import { clearInterval, events, net, setInterval } from "./builtins.js";
 import { Denied } from "./errors.js";
 import { log } from "./log.js";
 
-/** As in a connection, silence is counted in ticks. */
+/** A timeout is counted in ticks, as in `connection.ts`, so that a blocked event loop is not blamed on the node. */
 const [TICK_MS, PATIENT_TICKS] = [250, 8];
 const MAX_ANSWER_LENGTH = 1 << 20;
 /** An empty TLS record, and the alert with which a node without TLS answers it. */
@@ -56,7 +56,8 @@ export async function openPlain(host: string, port: number, login: string): Prom
   if (first.startsWith("ERR unauthorized") && !isNeeded)
     throw new Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA");
   if (!isNeeded) {
-    // The node lets this machine in without a login. A login would still limit the client to its user's rights.
+    // The node accepts this machine without a login. Still check whether to log in, because that limits the client to
+    // its user's rights.
     const answer = await ask(`${login.split(" ", 2).join(" ")}\n`);
     if (answer.startsWith("ERR unknown")) throw new Denied("unauthorized: this node has no users");
     if (!/^(ERR unauthorized: wrong user|OK authenticated)/.test(answer))

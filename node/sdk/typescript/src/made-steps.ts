@@ -36,7 +36,7 @@ export class MadeSteps implements StepStore {
   readonly #outcomes: Map<string, readonly unknown[]>;
   readonly #stop: AbortSignal | undefined;
 
-  /** Without `isTest`, the job is that of a direct call of a task, and nobody would see its messages. */
+  /** `isTest` is false for the job of a direct call of a task. Nobody would see the messages of such a job. */
   constructor(
     { steps = {}, signals = {}, children = {}, signal }: MadeJobOptions,
     private readonly isTest: boolean,

@@ -67,7 +67,7 @@ export class JsonText {
     readonly text: string,
     readonly checking?: Promise<unknown>,
   ) {
-    // The call that stores the job awaits it, and throws its error.
+    // Avoid an unhandled rejection. The call that stores the job awaits this promise, and throws its error.
     checking?.catch(() => {});
   }
 }
@@ -87,7 +87,10 @@ export function encodedFor(topic: string, root: string, data: unknown): Encoded 
   return result;
 }
 
-/** @internal Like `encoded`, for a value whose type tells of each conversion. Throws if JSON would lose a part of it. */
+/**
+ * @internal Like `encoded`, for a value whose TypeScript type already shows each conversion. Throws if JSON would
+ * lose a part of it.
+ */
 export function encodedWhole(root: string, data: unknown): Encoded {
   const result = encoded(data);
   const loss = result[0] === "application/json" && changeIn(data, true);
@@ -212,10 +215,14 @@ export class Message<Result = unknown> {
     }
   }
 
-  /** @internal Its headers are the same on each log format, so that a repeat after the switch is a duplicate. */
+  /**
+   * @internal Returns the message of a job. Its headers are the same in each log format, so that a retry after a
+   * switch of the format is still a duplicate.
+   */
   static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
     const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
-    // A message without a name only causes a warning, because the released call takes it.
+    // Throw only for a message with a name. One without a name only causes a warning, because released versions accept
+    // it as data.
     if (data instanceof Message && data.given.options.name) throw new TypeError(MESSAGE_AS_DATA);
     const jobName = label(name, "the name of a job");
     rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);
@@ -254,12 +261,15 @@ export class Message<Result = unknown> {
     return this.bodyBytes + Buffer.byteLength(texts);
   }
 
-  /** @internal About the bytes that it takes in a batch, without its id. */
+  /** @internal The approximate size of the message in a batch, in bytes, without its id. */
   get size(): number {
     return Buffer.byteLength(this.#body) + this.#headerOptions.length + this.#options.length + this.terms.length;
   }
 
-  /** @internal Returns its command. That of a job is `ENQUEUE`, unless it `isPublished`. A duplicate that `isSole` refuses its batch. */
+  /**
+   * @internal Returns the message's command. For a job that is `ENQUEUE`, unless `isPublished` is set. If `isSole`
+   * is set, a duplicate of the job makes the cluster refuse the whole batch.
+   */
   encode(id: string | undefined, isPublished = false, isSole = false): Commands {
     const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#headerOptions}${this.#options}`;
     if (isPublished || this.declaration === undefined) return framed(`PUBLISH ${words}`, this.#body);
@@ -300,7 +310,10 @@ export class StoredRecord<Data = unknown> {
   readonly topic: string;
   readonly id: string;
   readonly offset: number;
-  /** It rises along the one log of all topics, so it is the position in a pattern. */
+  /**
+   * The record's Lamport time. It increases across all topics, so it serves as the position in a pattern
+   * subscription.
+   */
   readonly logicalTime: number;
   readonly time: Date;
   readonly key: string | undefined;
@@ -335,7 +348,10 @@ export class StoredRecord<Data = unknown> {
   }
 }
 
-/** A node sends a large text with many control characters only in Base64. Other bytes have no text. */
+/**
+ * Returns the text in a body that came as Base64. A node sends a large text with many control characters in that
+ * form. Other bytes have no text.
+ */
 function textIn(base64: string): string {
   const bytes = Buffer.from(base64, "base64");
   const text = bytes.toString();

@@ -11,7 +11,7 @@ import { inProducerSpan, isTracing } from "./tracing.js";
 export interface NewJob {
   readonly queue: string;
   readonly name: string | undefined;
-  /** It is encoded already, so a change does not reach the job. */
+  /** The job's data. It is encoded already, so changing it does not affect the job. */
   readonly data: unknown;
   /** Change them before `next`. The handler sees them as `job.headers`. */
   readonly headers: Record<string, string>;
@@ -24,7 +24,10 @@ export interface NewJob {
 export type DeadHook<Data = unknown> = (job: Job<Data>, error: Error) => unknown;
 
 export interface Middleware {
-  /** It replaces the middleware of the same name, so a module that is loaded again adds none. By default it has no name. */
+  /**
+   * A middleware replaces an earlier one of the same name, so reloading a module does not add it twice. By default
+   * it has no name.
+   */
   name?: string;
   /**
    * Surrounds each enqueue. Call `next` once, or throw to refuse the job. For a job of `message`, `enqueueMany` or
@@ -41,7 +44,10 @@ export interface Middleware {
   onDead?: DeadHook;
 }
 
-/** @internal The list is replaced and never changed, so a running chain keeps its own. */
+/**
+ * @internal The middleware in use. The list is replaced and never modified, so a running chain keeps the list that
+ * it started with.
+ */
 export const used = shared<{ all: readonly Middleware[] }>("middleware", { all: [] });
 
 /** Adds middleware to all queues and workers of the process. The first is outermost. Returns a function that removes it. */
@@ -56,7 +62,7 @@ export function use(middleware: Middleware): () => void {
   };
 }
 
-/** Runs one layer. It need neither await nor return what `next` gives it. */
+/** Runs one middleware. The middleware need neither await nor return the promise from `next`. */
 async function layer<T>(outer: (next: () => Promise<T>) => unknown, inner: () => T | Promise<T>): Promise<unknown> {
   let last: Watched<T> | undefined;
   let hasFailed = false;

@@ -37,7 +37,7 @@ export class Reporter {
     if (!this.#isRepeating) void this.#repeat();
   }
 
-  /** Adds progress that is not stored yet to a request, which saves a commit. */
+  /** Calls `send`, and adds any progress that is not stored yet to that request, which saves a commit. */
   async along(send: Send): Promise<string> {
     const sent = this.#newest;
     if (!sent || sent === this.#stored) return send("");
@@ -63,7 +63,7 @@ export class Reporter {
     try {
       await this.along((options) => this.send(options + flag));
     } catch (error) {
-      // The lease reports an outage or the loss of its job.
+      // Do not warn of an outage or the loss of the job, because the lease reports those already.
       const isKnown = ["", "receipt_expired", "cancelled", "no_group"].includes(codeOf(error));
       (isKnown ? log.info : log.warnOnce)(`the progress of a job is not stored: ${error}`);
     }

@@ -48,7 +48,10 @@ export interface QueueOptions {
   ackTimeoutMs?: number;
   /** With "hold" and `order: "key"`, a dead job holds back the later jobs of its key. The default is "dead_letter". */
   onExhausted?: "dead_letter" | "hold";
-  /** So many dot-separated parts of a key name its lane. The lanes share the workers. The default is no lanes. */
+  /**
+   * The number of leading dot-separated parts of a key that name its lane. The lanes share the workers. The default
+   * is no lanes.
+   */
   lanes?: number;
   /** How many attempts start in a time, over all workers, such as "10/s". The default is no limit. */
   rate?: string;
@@ -80,7 +83,7 @@ export interface Lane {
   waiting: number;
   running: number;
   retrying: number;
-  /** Why its jobs wait. */
+  /** Why the lane's jobs wait. */
   why: string | null;
   weight: number;
   paused: boolean;
@@ -101,7 +104,7 @@ export interface ListedJob {
 /** A delayed job has no offset yet. */
 export type DelayedJob = Omit<ListedJob, "offset"> & { offset: null };
 
-/** The answer to one step of a search. */
+/** One page of a search's answer. */
 interface Step extends Steered {
   jobs: object[];
   next?: string | null;
@@ -149,7 +152,7 @@ export class Queue<Data = unknown, Result = unknown> {
     return this.#client ?? defaultClient();
   }
 
-  /** Creates the queue now, or applies all given settings, also over an operator's changes. */
+  /** Creates the queue now, or applies all given settings, even where an operator has changed them. */
   async declare(): Promise<void> {
     await this.client.cluster.declarations.apply(this.declaration);
   }
@@ -189,7 +192,7 @@ export class Queue<Data = unknown, Result = unknown> {
     const message = this.draft(data, options) as Message<Result>;
     if (isEnqueueing || !watchesEnqueues()) return message;
     message.ready = Promise.all([message.ready, aroundEnqueue(message, "create", () => message)]);
-    // The call that stores the job awaits it, and throws its error.
+    // Avoid an unhandled rejection. The call that stores the job awaits this promise, and throws its error.
     message.ready.catch(() => {});
     return message;
   }
@@ -200,7 +203,8 @@ export class Queue<Data = unknown, Result = unknown> {
     const { cluster } = client;
     const held = tx === undefined && stepFor(cluster)?.hold([this.message(data, options)]);
     if (held) return new JobHandle(cluster, this.name, (await held)[0] as Stored);
-    // Programs override `message` and `Client.batch`, so the job goes through both. A task's data is encoded already.
+    // Pass the job through `message` and `Client.batch`, because programs override both. A task's data is encoded
+    // already, and skips `message`.
     let message: Message;
     try {
       isEnqueueing = true;
@@ -240,7 +244,8 @@ export class Queue<Data = unknown, Result = unknown> {
         for (const stored of await store(cluster, piece, false))
           enqueued.push(new JobHandle(cluster, this.name, stored));
       } catch (error) {
-        // Before log format 5, a duplicate refuses its batch.
+        // Send each half separately, because before log format 5, one duplicate makes the cluster refuse its whole
+        // batch.
         if (codeOf(error) === "already_stored" && piece.length > 1) {
           for (const half of [piece.splice(0, piece.length >> 1), piece]) await add(half);
           return;
@@ -310,7 +315,8 @@ export class Queue<Data = unknown, Result = unknown> {
 
   async #steer(steering: string, filter: JobFilter = {}): Promise<Steered> {
     const [conditions, total] = [Object.values(filter), { count: 0, skipped: 0 }];
-    // A variable that is undefined by mistake must not select every job.
+    // Refuse an empty filter and missing values, so that a variable that is undefined by mistake does not select every
+    // job.
     if (conditions.length === 0 || conditions.some((value) => value === undefined || value === null))
       throw new RangeError(`to ${steering} jobs, give at least one condition, and a value for each`);
     for await (const { count, skipped } of this.#steps({ ...filterOptions(filter), [steering]: true }, true)) {
@@ -320,7 +326,7 @@ export class Queue<Data = unknown, Result = unknown> {
     return total;
   }
 
-  /** Yields the steps of a search. A queue that does not exist yet has none. */
+  /** Yields the pages of a search. A queue that does not exist yet has none. */
   async *#steps(options: object, changes: boolean): AsyncGenerator<Step> {
     const { cluster } = this.client;
     const asking = { changes, reads: !changes, older: NO_OLDER_FORM, cluster: "" };
@@ -403,7 +409,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   async #ask<T>(verb: string, changes: boolean, options?: Record<string, unknown>): Promise<T> {
     const command = line([verb, this.name, GROUP], options);
-    // The settings of a lane depend on those of its queue.
+    // Changing a lane needs the full declaration, because a lane's settings depend on those of its queue.
     const needs = [verb === "LANE" ? this.declaration : this.client.cluster.declarations.forReader(this.declaration)];
     return (await this.client.cluster.ask(command, { changes, needs })).document();
   }

@@ -4,7 +4,7 @@ import { JobCancelled, JobFailed, JobLost, ResultMissing } from "./errors.js";
 import { escaped, refuseOthers, unix, word } from "./line.js";
 import { decoded, type Encoded } from "./message.js";
 
-/** Here a sleeping job counts as retrying. */
+/** The state of a job. In this type, a sleeping job counts as retrying; `JobStatus` tells them apart. */
 export type JobState = "delayed" | "waiting" | "running" | "retrying" | "dead" | "done" | "cancelled" | "lost";
 
 /** The state in a job's record. A sleeping job waits for a signal, a time or its children, and holds no worker. */
@@ -23,7 +23,10 @@ export type ChildCounts = Record<"total" | "open" | "done" | "dead" | "cancelled
 export interface JobStep {
   name: string;
   kind: "step" | "wait" | "join";
-  /** The handler has not got past an "open" wait or join. An "early" signal has come before its wait. */
+  /**
+   * "open" is a wait or join that the handler has not passed yet. "early" is a signal that has arrived before its
+   * wait.
+   */
   state: "done" | "timed_out" | "open" | "early";
   startedMs: number;
   endedMs: number | null;
@@ -94,11 +97,11 @@ export interface JobRecord<Result = unknown> extends JobFacts {
   data: unknown;
   /** The value that the handler has returned. */
   result: Result | null;
-  /** `handle.steps()` also has their values. */
+  /** The job's steps without their values. `handle.steps()` also returns the values. */
   steps: JobStep[];
   /** The job whose join has this one as a child. */
   parent?: { queue: string; id: string; join: string; position: number };
-  /** Why a job with steps does not get on, for example because the queue of its children has no worker. */
+  /** Why a job with steps makes no progress, for example because the queue of its children has no worker. */
   heldUp?: string;
 }
 
@@ -146,7 +149,7 @@ export type StepFields = Pick<JobStep, "state" | "children"> & Pick<JobFields, "
 /** @internal */
 export type ListedStep = StepFields & Pick<JobStep, "name" | "kind">;
 
-/** @internal Names a job. Its serial and its offset hold only in `cluster`. */
+/** @internal Identifies a job. Its serial and its offset are valid only in `cluster`. */
 export interface JobRef {
   queue: string;
   id: string;
@@ -171,7 +174,10 @@ export function camelCased<T>(document: object): T {
   return Object.fromEntries(entries);
 }
 
-/** @internal Like `decoded`. A job that has failed for its broken JSON must still be shown. */
+/**
+ * @internal Like `decoded`, but tolerates invalid JSON, so that a job that has failed because of it can still be
+ * shown.
+ */
 export function readable(...[type, text, base64]: Parameters<typeof decoded>): unknown {
   try {
     return decoded(type, text, base64);
@@ -191,7 +197,7 @@ export function recordOf<Result>({ base64, result_base64, ...job }: JobFields): 
   return { steps: [], ...summaryOf(job), data, result: readable(job.result_type, job.result, result_base64) as Result };
 }
 
-/** @internal Returns the result of a job, or throws why it has none. */
+/** @internal Returns the result of a job, or throws an error that says why it has none. */
 export function outcomeOf(name: string, job: JobFields): unknown {
   const { state, successor } = job;
   if (state === "done" && !job.result_missing) return decoded(job.result_type, job.result, job.result_base64);

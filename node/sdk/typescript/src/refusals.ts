@@ -12,18 +12,27 @@ export function isIdTaken(error: unknown): boolean {
   return error instanceof Refused && TAKEN.test(error.message);
 }
 
-/** Returns whether the next job would fare no better, so that the worker waits. */
+/**
+ * Returns whether the error, such as a full disk or a missing right, would also hit the next job. The worker then
+ * waits.
+ */
 export function lacksRoom(error: unknown): boolean {
   if (error instanceof Refused) return NO_ROOM.test(error.message) || error instanceof Denied;
   return error instanceof Unavailable && error.message.includes(FULL_DISK);
 }
 
-/** These requests are safe to repeat, so their outcome is unknown only if an id has expired. */
+/**
+ * Returns whether a retry cannot succeed. That includes an unknown outcome: these requests are safe to repeat, so
+ * their outcome is unknown only if an id has expired.
+ */
 export function isHopeless(error: unknown): boolean {
   return error instanceof OutcomeUnknown || (error instanceof Refused && /^(too_large|usage|bad_)/.test(error.code));
 }
 
-/** Returns whether a child has the id of another one, or of its parent. Each run must list the same children. */
+/**
+ * Returns whether a child has the same id as another child or as its parent. That is final, because each run must
+ * list the same children.
+ */
 export function repeatsId(parent: { topic: string; id: string }, children: Part[]): boolean {
   const named = [parent, ...children.map(({ message }) => message)].filter(({ id }) => id);
   return new Set(named.map(({ topic, id }) => `${topic} ${id}`)).size < named.length;
@@ -41,13 +50,17 @@ export function leaveOut(title: string, parts: Part[], error: unknown): boolean 
 function placeOf(parts: Part[], { code, message: text }: Refused): number | undefined {
   const named = / \(message (\d+)\)/.exec(text);
   if (named) return Number(named[1]);
-  // The cluster itself leaves out the duplicate of a job.
+  // Finds the messages to which the refusal can refer. The cluster skips a duplicate job by itself, and does not refuse
+  // it.
   const canBeMeant = ({ id, message }: Part) =>
     id && (code === "id_conflict" ? text.startsWith(`id_conflict ${id}: `) : !message.declaration);
   return parts.filter(canBeMeant).length === 1 ? parts.findIndex(canBeMeant) : undefined;
 }
 
-/** Returns whether the delivery is over. The queue of a further job can be missing, too. */
+/**
+ * Returns whether the error means that the worker no longer has its job. A missing group counts only for the job's
+ * own `queue`, because the queue of a further job can be missing, too.
+ */
 export function endsDelivery(error: unknown, queue: string): boolean {
   if (!(error instanceof Refused)) return false;
   return ["receipt_expired", "cancelled"].includes(error.code) || error.message.startsWith(`no_group ${queue} `);

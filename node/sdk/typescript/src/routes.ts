@@ -9,7 +9,10 @@ import type { AnyTask } from "./task.js";
 
 export interface Route {
   handler(job: Job): unknown;
-  /** A task refuses what a plain handler is only warned of. */
+  /**
+   * Whether the handler is a task. A task gets errors where a plain handler gets only warnings, such as for a
+   * result that JSON would damage.
+   */
   isTask: boolean;
   maxRunMs?: number;
   maxDeliveries?: number;

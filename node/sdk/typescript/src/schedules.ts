@@ -37,7 +37,7 @@ export interface ScheduleRun {
   error: string | null;
 }
 
-/** Times are milliseconds since the Unix epoch. */
+/** A schedule of a queue. Times are milliseconds since the Unix epoch. */
 export interface Schedule {
   name: string;
   cron: string | null;
@@ -48,7 +48,7 @@ export interface Schedule {
   overlap: "allow" | "skip";
   jobName: string | null;
   paused: boolean;
-  /** Whether a worker has declared it. It is `abandoned` if no connected worker does so any more. */
+  /** Whether a worker has declared the schedule. It is `abandoned` if no connected worker declares it any more. */
   declared: boolean;
   abandoned: boolean;
   nextRunMs: number;
@@ -135,7 +135,7 @@ export class Schedules {
     return (await this.cluster.ask(command, { changes: true, older: NO_OLDER_FORM })).document();
   }
 
-  /** The token makes a repeated request one run. */
+  /** Enqueues a run of the schedule now. A random token ensures that a retried request makes only one run. */
   async run(name: string): Promise<Stored> {
     return {
       ...(await this.steer<Stored>(name, { run: true, token: crypto.randomInt(1, 2 ** 48) })),

@@ -18,7 +18,7 @@ export interface Schema<Input = unknown, Output = Input> {
   };
 }
 
-/** An error names so many issues, and leaves out the others. */
+/** The maximum number of a schema's issues that an error lists. */
 const MAX_ISSUES = 10;
 
 function textOf({ path = [], message }: Issue): string {

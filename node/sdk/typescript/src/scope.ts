@@ -10,16 +10,19 @@ import { allReady, type Message } from "./message.js";
 import type { StepStore } from "./steps.js";
 import type { Stored } from "./store.js";
 
-/** The function of a step, or the iterable of a join, which has no `batch`. */
+/** The context of a step's function, or of a join's iterable. The scope of a join has no `batch`. */
 export class Scope {
   state: "running" | "returned" | "stored" | "failed" = "running";
-  /** The steps that have ended inside it. If it fails, their names are free again, too. */
+  /** The names of the steps that have ended inside this scope. If the scope fails, these names are free again, too. */
   readonly names: string[] = [];
-  /** Whether the library has refused one of its messages. Its code can replace that error. */
+  /**
+   * Whether the library has refused one of this scope's messages. Recorded here, because the user's code can
+   * replace that error.
+   */
   isRefused = false;
   /** The messages that the iterable of a join adds. A step stores them, because later runs skip the iterable. */
   listed: Batch | undefined;
-  /** The messages that callbacks have added to the finish while its code ran. */
+  /** The messages that callbacks have added to the job's finish while this scope's code ran. */
   readonly loose = new Map<Part, Batch>();
   readonly outer: Scope | undefined = runningScope();
 
@@ -55,9 +58,13 @@ export class Scope {
     }
   }
 
-  /** Adds the jobs of a plain enqueue before its first `await`, so that they need not be awaited. */
+  /**
+   * Adds the jobs of a plain enqueue to this step. That happens before the first `await`, so the caller need not
+   * await the enqueue.
+   */
   async hold(messages: Message[]): Promise<Stored[]> {
-    // The cluster would refuse a numbered id of `newId` if the step ends long after a later one was stored.
+    // Use random ids. The cluster would refuse a numbered id from `newId` if the step ends long after a higher number
+    // was stored.
     const parts = messages.map((message) => ({ message, id: message.id ?? crypto.randomBytes(12).toString("hex") }));
     this.batch?.add(parts);
     try {
@@ -77,7 +84,7 @@ export function runningScope(store?: StepStore): Scope | undefined {
   return scope;
 }
 
-/** Returns the step that takes a message for this cluster, or from the job with this store. */
+/** Returns the running step that stores a message: one for this cluster, or one from the job with this store. */
 export function stepFor(target: Cluster | StepStore): Scope | undefined {
   for (let scope = current.getStore(); scope; scope = scope.outer) {
     const { batch, store, state, name } = scope;

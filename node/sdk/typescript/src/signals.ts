@@ -11,18 +11,24 @@ import { log } from "./log.js";
 import type { Worker } from "./worker.js";
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
-/** A signal to a process group arrives twice if `npm` passes it on, too. */
+/**
+ * A second signal within this time is ignored as a copy. A signal to a process group arrives twice if `npm` passes
+ * it on, too.
+ */
 const ECHO_MS = 500;
 
 type Running = Pick<Worker, "stop" | "cluster" | "takesSignals" | "alive" | "joined" | "queueName" | "functions">;
 
 interface Shutdown {
   beganMs: number;
-  /** Whether the library ends the process. Otherwise the program listens, and does that. */
+  /**
+   * Whether the library ends the process. Otherwise the program has its own signal listener, and ends the process
+   * itself.
+   */
   exits: boolean;
 }
 
-/** The first copy of the library listens for all. */
+/** The state that all loaded copies of the library share. The first copy listens for signals on behalf of all. */
 const state = shared("signals", {
   running: new Set<Running>(),
   listener: onSignal,
@@ -35,8 +41,10 @@ let shutdown: Shutdown | undefined;
 const takers = () => [...running].filter((worker) => worker.takesSignals);
 
 /**
- * An exit hook, such as `signal-exit`, counts the listeners, and raises the signal again only if it is alone. It and this
- * library would wait for each other. Such hooks have no common mark but their code.
+ * Recognises an exit hook such as `signal-exit`, by its source code, because such hooks have no other common mark.
+ *
+ * An exit hook counts the listeners, and raises the signal again only if it is the only one. The hook and this
+ * library would otherwise wait for each other.
  */
 function isExitHook(listener: object): boolean {
   return /\.(listeners|listenerCount)\(.*\.kill\(/s.test(String(listener));
@@ -52,7 +60,8 @@ function onSignal(signal: NodeJS.Signals): void {
     if (takers().length === 0) giveWay(signal);
     else void stopAll({ beganMs: performance.now(), exits: !programListens(signal) });
   } else if (!programListens(signal)) {
-    // NestJS and others clean up, stop listening, and raise the signal again to end the process.
+    // The program has stopped listening, so the library now ends the process. NestJS and others clean up, stop
+    // listening, and raise the signal again for that.
     if (!shutdown.exits) shutdown.exits = true;
     else if (performance.now() - shutdown.beganMs > ECHO_MS) giveWay(signal);
   }
@@ -81,7 +90,7 @@ function giveWay(signal: NodeJS.Signals): void {
 function setListening(isWanted: boolean): void {
   for (const signal of SIGNALS) {
     if (!isWanted) process.off(signal, state.listener);
-    // Going first, it also sees the listeners that `once` has added.
+    // Prepend the listener, so that it still sees the listeners that `once` has added, before they are removed.
     else if (!process.listeners(signal).includes(state.listener)) process.prependListener(signal, state.listener);
   }
 }
@@ -96,6 +105,7 @@ export function register(worker: Running): void {
 
 export function unregister(worker: Running): void {
   running.delete(worker);
-  // Node drops a signal whose last listener goes before it is dispatched, and the program may just have raised one.
+  // Keep listening after a signal: the program may just have raised another one, and Node drops a signal whose last
+  // listener is removed before it is dispatched.
   if (takers().length === 0 && !state.wasSignalled) setListening(false);
 }

@@ -1,7 +1,8 @@
 /**
- * Keeps the steps of a delivered job in its cluster, under the job's receipt.
+ * Stores the steps of a delivered job in its cluster, under the job's receipt.
  *
- * Each request is safe to repeat. An outage is waited out, because a handler would take its error for that of the step.
+ * Each request is safe to repeat. During an outage, requests wait instead of throwing, because a handler would
+ * mistake such an error for one of its step.
  */
 
 import type { Part } from "./batch.js";
@@ -33,7 +34,10 @@ import { sleep } from "./time.js";
 
 /** The pause between two attempts, which also gives a new delivery the time to arrive. */
 const PAUSE_MS = 500;
-/** A node that lags cannot tell which id of a step is taken. The step is sent so often before that refusal counts. */
+/**
+ * A lagging node cannot say which of a step's message ids is taken. The step is sent this many times before such a
+ * refusal counts.
+ */
 const UNCLEAR_TRIES = 5;
 const STAY_FORMAT = 6;
 /** The clusters whose nodes all know `STEP --stay`. */
@@ -46,7 +50,10 @@ export class Stepping implements StepStore {
   isAnswered = false;
   /** The options of the wait or join in which the job sleeps once its handler has ended. Until then, the delivery goes on. */
   postponed: string | undefined;
-  /** For each step that has run and waits for room, the job's error if the attempt is stopped meanwhile. */
+  /**
+   * For each step that has run but cannot be stored yet for lack of space: the job's error if the attempt is
+   * stopped meanwhile.
+   */
   readonly unstored = new Map<string, Reject>();
   readonly reporter = new Reporter((options) => this.#send(options));
   #loaded: { receipt: string; steps: Promise<Map<string, StepFields>> } | undefined;
@@ -81,7 +88,7 @@ export class Stepping implements StepStore {
 
   load(): Promise<Map<string, StepFields>> {
     const { receipt } = this.lease.delivery;
-    // Between two deliveries to this worker, another one may have stored steps.
+    // Load the steps again after a redelivery, because another worker may have stored steps in between.
     if (this.#loaded?.receipt !== receipt) this.#loaded = { receipt, steps: this.#load() };
     return this.#loaded.steps;
   }
@@ -104,7 +111,10 @@ export class Stepping implements StepStore {
     return answer === "known" ? this.#outcome("step", name) : undefined;
   }
 
-  /** Stores a step whose function has run. No refusal may lead to another attempt, which would repeat it. */
+  /**
+   * Stores a step whose function has run. A refusal must not lead to another attempt, which would run the function
+   * again.
+   */
   async #store(name: string, options: string, parts: Part[], body: Encoded[1]): Promise<string> {
     const [{ lease, shift }, title] = [this, `the step ${name} of ${this.title}`];
     await warnOfDroppedSuccessor(shift.cluster.until(shift.givingUp), lease.delivery, title, parts);
@@ -165,12 +175,16 @@ export class Stepping implements StepStore {
     }
   }
 
-  /** A job with a unique name or a key must not sleep yet. A cancellation would free them during its `finally`. */
+  /**
+   * Sends a wait or a join, but keeps a job with a unique name or a key from sleeping yet. Otherwise a cancellation
+   * would free the name and the key while the handler's `finally` blocks still run.
+   */
   async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
     const [{ lease }, { cluster }] = [this, this.shift];
     if (!knowStay.has(cluster) && (await this.#repeat(() => this.#ask<number>("FORMAT\n"))) >= STAY_FORMAT)
       knowStay.add(cluster);
-    // The job can wake and arrive here before the answer does. That delivery is a new run, and replaces this lease.
+    // Stop accepting new receipts: the job can wake and be redelivered before this answer arrives. That delivery is a
+    // new run, and replaces this lease.
     lease.takesReceipts = false;
     lease.watch();
     try {
@@ -199,13 +213,14 @@ export class Stepping implements StepStore {
       try {
         return await this.reporter.along((progress) => this.#send(options + progress, parts, body));
       } catch (error) {
-        // A restore can have brought back older nodes.
+        // Forget that the cluster supports `--stay`, because a restore may have brought back older nodes.
         if (codeOf(error) === "usage") knowStay.delete(this.shift.cluster);
         if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
         if (body === undefined && isIdTaken(error) && repeatsId(this.lease.delivery, parts))
           throw final(error as Refused);
         if (codeOf(error) !== "receipt_expired" || body !== undefined) throw error;
-        // This wait or join may have ended the delivery itself, and its first answer was lost.
+        // Ask why the receipt has expired. An earlier copy of this wait or join, whose answer was lost, may have ended
+        // the delivery.
         const answer = await this.#ask(line(["RECEIPT", topic, GROUP], { receipt }));
         if (answer === "deferred" && !this.lease.takesReceipts) return "sleeping";
         if (answer !== "rejected") throw error;
@@ -229,7 +244,7 @@ export class Stepping implements StepStore {
   async #repeat<T>(request: () => Promise<T>, throwsFullDisk = false): Promise<T> {
     const { lease } = this;
     for (let hasWarned = false; ; ) {
-      // A step that has run is still stored after its handler was told to stop.
+      // Check only if the run is over, so that a step that has run is still stored after its handler was told to stop.
       if (this.isAnswered || !lease.isRunning) this.check();
       const { receipt } = lease.delivery;
       try {

@@ -1,8 +1,8 @@
 /**
  * The steps, waits and joins of one run of a handler: which are skipped, and when the job may sleep.
  *
- * A sleep ends the receipt, so a step that still ran could not be stored. Therefore a job sleeps only while no step runs,
- * and no step begins while the cluster decides about a sleep.
+ * Sleeping invalidates the job's receipt, so a step that was still running could not be stored. Therefore a job
+ * sleeps only while no step runs, and no step begins while the cluster decides about a sleep.
  */
 
 import { Batch, type Part } from "./batch.js";
@@ -38,9 +38,15 @@ export interface StepStore {
   /** Names the job in the log. */
   readonly title: string;
   readonly maxMessageBytes: number;
-  /** After a step beside a wait has failed, the handler has this long to fail, too. Then the job sleeps. */
+  /**
+   * After a step that runs concurrently with a wait has failed, the handler has this long to fail, too. Otherwise
+   * the job sleeps.
+   */
   readonly failingMs: number;
-  /** Why the run cannot go on, once a call has thrown that. It decides the attempt, whatever the handler does. */
+  /**
+   * The error that has ended the run, once a call has thrown it. It decides the attempt's outcome, whatever the
+   * handler does.
+   */
   readonly over: Error | undefined;
   /** Throws if no further step may begin. */
   check(): void;
@@ -70,7 +76,10 @@ export class Steps<Store extends StepStore = StepStore> {
   /** The request that may put the job to sleep. */
   #deciding: Promise<unknown> | undefined;
   readonly #handlerFailed = new Latch();
-  /** The calls that have failed beside another one. Their errors may be on their way out of the handler. */
+  /**
+   * The calls that have failed while another call was running. Their errors may still be propagating out of the
+   * handler.
+   */
   readonly #failing = new Set<string>();
   /** The steps whose functions have run and will run again. */
   readonly #failed = new Set<string>();
@@ -80,9 +89,12 @@ export class Steps<Store extends StepStore = StepStore> {
   readonly #open = new Set<Scope>();
   /** For a step or a join, the topic of a message that was added to the finish while its code ran. */
   readonly #strays = new Map<Scope, string>();
-  /** The joins that an earlier retry covers. Their errors run the children again, and do not make the job dead. */
+  /**
+   * The joins that an earlier retry of the job applies to. Their errors run the children again, and do not make the
+   * job dead.
+   */
   readonly dueRetries = new Set<string | undefined>();
-  /** The calls after the run was over. */
+  /** The number of calls that the handler has made after the run was over. */
   lateCalls = 0;
 
   constructor(readonly store: Store) {}
@@ -92,12 +104,18 @@ export class Steps<Store extends StepStore = StepStore> {
     return stepFor(this.store)?.batch ?? runningScope(this.store)?.listed;
   }
 
-  /** A refused step that another attempt would repeat. It decides the attempt, however the handler wraps its error. */
+  /**
+   * A refused step whose function another attempt would run again. It decides the attempt's outcome, however the
+   * handler wraps its error.
+   */
   get refused(): string | undefined {
     return [...this.#refused.values()].find((scope) => !scope.isSkipped)?.name;
   }
 
-  /** Notes a message of the finish. A callback may have lost the context of its step, so that step takes the message. */
+  /**
+   * Remembers a message that was added to the finish. If it comes from a callback that has lost its step's context,
+   * that step takes the message.
+   */
   noteStray(part: Part, finish: Batch): void {
     for (const scope of this.#open) {
       if (isCallback()) scope.loose.set(part, finish);
@@ -105,7 +123,10 @@ export class Steps<Store extends StepStore = StepStore> {
     }
   }
 
-  /** Follows a run without a finish. */
+  /**
+   * Warns of messages that are lost because later runs skip the code that added them. Called after a run that ends
+   * without a finish.
+   */
   warnOfStrays(): void {
     const lost = [...this.#strays].filter(([scope]) => scope.isSkipped);
     if (lost.length === 0) return;
@@ -116,7 +137,7 @@ export class Steps<Store extends StepStore = StepStore> {
     );
   }
 
-  /** A callback that other jobs share can have added their messages to this step. */
+  /** Warns that a failed step drops its messages. They may belong to other jobs that share a callback. */
   #warnOfDropped(name: string, { messages }: Batch): void {
     if (messages.length === 0) return;
     log.warn(
@@ -179,7 +200,7 @@ export class Steps<Store extends StepStore = StepStore> {
     const call = this.#call("wait", given, async (name, stored) => {
       refuseOthers(others, "a wait");
       checkSchema(schema);
-      // The time until a date is negative in the run that wakes at that date.
+      // Treat a negative timeout as 0. A timeout computed from a date is negative in the run that wakes at that date.
       const leftMs = milliseconds(typeof timeoutMs === "number" ? Math.max(timeoutMs, 0) : timeoutMs);
       if ((leftMs ?? 0) > MAX_WAIT_MS)
         throw new RangeError("the timeout of a wait is at most 3650 days; leave it out to wait for ever");
@@ -216,9 +237,9 @@ export class Steps<Store extends StepStore = StepStore> {
     return wait ? this.#outsideSteps(`the join ${given}`, call) : call;
   }
 
-  /** A sleep waits for the running steps, so a step that awaited it would hang. */
+  /** Makes `call` reject if a step awaits it. A sleep waits for the running steps, so such a step would hang. */
   #outsideSteps<T>(title: string, call: Watched<T>): Promise<T> {
-    // `#call` has refused it already.
+    // Inside a step, `#call` has refused the call already.
     if (runningScope(this.store)) return call;
     call.refusal = () => {
       const inside = runningScope(this.store)?.name;
@@ -239,7 +260,8 @@ export class Steps<Store extends StepStore = StepStore> {
       if (!hasMore) await this.#storeListed(scope);
       this.#check();
       const piece = { from, messages, hasMore, isDetached };
-      // Beside another wait or join, the job may sleep there first. These children must run meanwhile.
+      // With another wait or join in progress, send the children now: the job may sleep there first, and these children
+      // must run meanwhile.
       if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
       if (await this.store.list(scope.name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
       from += messages.length;
@@ -276,13 +298,17 @@ export class Steps<Store extends StepStore = StepStore> {
       throw new WiberError("the handler has failed, so no further step begins");
   }
 
-  /** Claims the name, and gives `work` the outcome from an earlier run. A forgotten `await` does not end the process. */
+  /**
+   * Reserves the step's name, and calls `work` with the outcome from an earlier run. A forgotten `await` does not
+   * crash the process.
+   */
   #call<T>(
     kind: JobStep["kind"],
     given: string,
     work: (name: string, stored: StepFields | undefined, all: Map<string, StepFields>) => Promise<T>,
   ): Watched<T> {
-    // A loop that catches each error and tries again would block the process for ever.
+    // After too many late calls, return a promise that never settles. Otherwise a loop that catches each error and
+    // retries would block the process for ever.
     if (this.store.over && ++this.lateCalls > MAX_STEPS) return new Watched(() => {});
     const run = async () => {
       this.#check();
@@ -330,13 +356,14 @@ export class Steps<Store extends StepStore = StepStore> {
 
   /** Sends a request that may put the job to sleep, as soon as nothing else runs. */
   async #maySleep<T>(name: string, request: () => Promise<T>): Promise<T> {
-    // A step that awaits this call through another promise looks like a slow one.
+    // Warn if the wait is long: a step that awaits this call through another promise hangs, and cannot be told from a
+    // slow step.
     const advice = `if one of them awaits ${name}, the job hangs, so await it before that step`;
     const warn = () => log.warnOnce(`a job cannot sleep in ${name} until the steps beside it have ended; ${advice}`);
     do {
       await Promise.allSettled(this.#working).then(after(HELD_UP_MS, warn, false));
       await this.#deciding;
-      // Another branch of a `Promise.all` may go on to its next step.
+      // Yield once, so that another branch of a `Promise.all` can begin its next step.
       await sleep(0);
       this.#check();
       const unseen = this.#unseenFailure();
@@ -362,7 +389,10 @@ function checked(schema: Schema | undefined, owner: string, value: unknown, isSt
   return schema ? validate(schema, owner, value, (output) => output, isStored) : value;
 }
 
-/** A value that cannot be stored makes the job dead, because each further attempt would repeat the step's effects. */
+/**
+ * Encodes a step's value. A value that cannot be stored makes the job dead, because each further attempt would
+ * repeat the step's effects.
+ */
 function encodedValue(name: string, value: unknown): Encoded {
   try {
     return encodedWhole("value", value);

@@ -28,7 +28,8 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
     return { id: sentId, duplicate: outcome === "duplicate" && !isOwnId, offset: Number(offset) || undefined };
   }
   const { id, duplicate, serial } = JSON.parse(text.slice("OK enqueued ".length));
-  // A duplicate of an id that this call has made is its own repeat. Without a delay, a serial is twice the offset.
+  // A duplicate of an id that this call has generated is only its own retry, so it is not reported. For a job without a
+  // delay, the serial is twice the offset.
   const offset = serial % 2 === 0 ? serial / 2 : undefined;
   return { id, duplicate: duplicate && !(isOwnId && id === sentId), offset, serial };
 }

@@ -1,4 +1,4 @@
-/** Follows a topic or a pattern, and goes on at another node where it was. */
+/** Follows a topic or a pattern. After a failure, continues at the same position on another node. */
 
 import type { Cluster } from "./cluster.js";
 import { type Connection, NodeFailed } from "./connection.js";
@@ -8,7 +8,7 @@ import { log } from "./log.js";
 import { type Fields, StoredRecord } from "./message.js";
 import { Latch } from "./time.js";
 
-/** With so many unread records, the node waits. */
+/** The maximum number of unread records. At this limit, the node has to wait. */
 const BUFFERED_RECORDS = 32;
 const PROBE_MS = 2_000;
 
@@ -100,7 +100,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
       const connection = this.#connection;
       try {
         if (await connection.closed.wait(PROBE_MS)) await this.#cluster.retry(() => this.#connect());
-        // A node that is cut off sends no records, but it also fails a strong read.
+        // Probe with a strong read. A node that is cut off just sends no records, but it fails this read.
         else await connection.ask(line(["READ", this.#topic], { last: 0, key: this.#options.key }));
       } catch (error) {
         if (error instanceof NodeFailed || !connection.closed.isSet) {
@@ -148,7 +148,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
     }
   }
 
-  /** Finds out whether the position still has its meaning. */
+  /** Checks that the position is still valid, and not from before a restore or a restart of the topic. */
   async #checkOrigin(connection: Connection): Promise<void> {
     const answer = await connection.ask(line(["ORIGIN", this.#topic]));
     const [created = 0, applied = 0, now = 0] = [2, 3, 4].map((at) => Number(answer.word(at)));
@@ -187,7 +187,7 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
 
   #take(connection: Connection, text: string): Promise<void> | undefined {
     if (text.startsWith("ENDED ")) connection.close(text);
-    // Notices in a row count as one, so that they cannot fill the memory.
+    // Merge consecutive `Skipped` notices, so that they cannot fill the memory.
     if (text.startsWith("DELETED ") && !(this.#events.at(-1) instanceof Skipped)) {
       this.#tell(new Skipped(`records of ${this.#topic} after ${text.split(" ")[2]} may have been deleted unread`));
     }

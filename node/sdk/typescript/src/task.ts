@@ -21,7 +21,10 @@ export interface TaskOptions<Data = unknown> {
   maxDeliveries?: number;
   /** From -2 to 2, by default 0. Within a lane, higher priorities start first. A job of `cron` always has 0. */
   priority?: number;
-  /** A job that runs so long is signalled and has failed. The default is the worker's `maxRunMs`. */
+  /**
+   * A job that runs for this long has its `signal` aborted, and its attempt fails. The default is the worker's
+   * `maxRunMs`.
+   */
   maxRunMs?: number;
   /** Runs at a job's last failure, also if that was a crash. By default the failure is only logged. */
   onDead?: DeadHook<Data>;
@@ -61,7 +64,7 @@ export interface Task<Input = unknown, Result = unknown, Data = Input, Stored = 
   job(id: string | number): JobHandle<Stored>;
 }
 
-/** Returns `arrived`. */
+/** Warns if `arrived` lacks a class or a property of `sent`. Returns `arrived`. */
 function warnOfLoss(task: string, sent: unknown, arrived: unknown): unknown {
   const loss = lossIn(sent, arrived);
   if (!loss) return arrived;
@@ -137,7 +140,7 @@ export function newTask(
       priority: given.priority ?? priority,
     };
   };
-  // Wrong options throw now, and not at the first job.
+  // Build a job and discard it, so that wrong options throw now, and not at the first job.
   queue.draft(null, optionsOf());
   const schedule: ScheduleOptions<unknown> = { cron, zone, jobName: name, data: new JsonText(undefined, "null") };
   const route: Route = {
@@ -159,7 +162,8 @@ export function newTask(
   };
   const textOf = (data: unknown) => validating(() => jsonOf(name, schema, data));
   const message = (data: unknown, given?: JobOptions) => queue.message(textOf(data), optionsOf(given));
-  // A schema's output need not be JSON, so a job that is made for such a call has no data.
+  // A schema's output need not be JSON. If the data of a direct call is not, the job that is made for the call gets no
+  // data.
   const call = (data: unknown, job?: Job) =>
     handler(data, job ?? newJob(changeIn(data, true) ? null : data, { queue: queue.name, name }, false));
   return Object.assign(Object.defineProperty(call, "name", { value: name }), {

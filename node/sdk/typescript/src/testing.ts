@@ -57,7 +57,7 @@ export async function temporaryCluster(test?: TestContext, { exclusive = false }
   }
   const [addresses = "", natsUrl = "", url] = ["WIBER_ADDR", "NATS_URL", "WIBER_URL"].map((name) => printed.get(name));
   if (!url) throw new WiberError("`wiber up --temporary` has failed; the cause is on stderr");
-  // The cluster ends with this process, so a forgotten `stop` need not keep that alive.
+  // Do not let the cluster keep this process alive if `stop` is forgotten. The cluster ends with this process anyway.
   up.stdout.destroy();
   up.unref();
   const earlier = [...printed.keys()].map((name) => [name, process.env[name]] as const);

@@ -1,15 +1,15 @@
-/** Waiting. */
+/** Timers, and primitives for waiting. */
 
 import { clearTimeout, setTimeout } from "./builtins.js";
 
-/** A timer of Node fires at once beyond this time. */
+/** The longest delay of a Node timer. With a longer delay, the timer fires at once. */
 const LONGEST_MS = 2 ** 31 - 1;
 
 export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** Calls `wake` after `ms`, however long that is. Returns a function that takes that back. */
+/** Calls `wake` after `ms`, however long that is. Returns a function that cancels the call. */
 export function after(ms: number, wake: () => void, keepsProcess = true): () => void {
   let timer: NodeJS.Timeout;
   const wait = (leftMs: number) => {
@@ -20,10 +20,10 @@ export function after(ms: number, wake: () => void, keepsProcess = true): () => 
   return () => clearTimeout(timer);
 }
 
-/** Something that happens once. Unlike a promise in a race, it keeps nothing of the waits that have ended. */
+/** A one-time event. Unlike a promise in `Promise.race`, it keeps no memory for the waits that have ended. */
 export class Latch {
   isSet = false;
-  /** Each job has a latch, and few of them get a listener. */
+  /** Created at the first listener, because each job has a latch, and few latches get a listener. */
   #waiting: Set<() => void> | undefined;
 
   set(): void {
@@ -32,19 +32,19 @@ export class Latch {
     this.#waiting = undefined;
   }
 
-  /** Calls `wake` when it has happened. Returns a function that takes that back. */
+  /** Calls `wake` when the latch is set. Returns a function that removes the listener. */
   listen(wake: () => void): () => void {
     if (this.isSet) wake();
     else this.#waiting = (this.#waiting ?? new Set<() => void>()).add(wake);
     return () => this.#waiting?.delete(wake);
   }
 
-  /** Waits for `work`, or until it has happened. */
+  /** Waits until `work` has ended or the latch is set. */
   race<T>(work: Promise<T>): Promise<T | undefined> {
     return new Promise((resolve, reject) => work.then(resolve, reject).finally(this.listen(() => resolve(undefined))));
   }
 
-  /** Returns whether it has happened within `ms`. */
+  /** Returns whether the latch is set within `ms`. */
   async wait(ms = Number.POSITIVE_INFINITY, keepsProcess = true): Promise<boolean> {
     let [cancel, forget] = [() => {}, () => {}];
     await new Promise<void>((resolve) => {
@@ -57,7 +57,7 @@ export class Latch {
   }
 }
 
-/** Lets a number of tasks run at once, in the order of their arrival. */
+/** A semaphore. It lets a number of tasks run at once, in the order of their arrival. */
 export class Places {
   readonly #waiting = new Set<() => void>();
 
@@ -84,10 +84,13 @@ export class Places {
   }
 }
 
-/** A promise that tells an error that the program has caught from one that nobody has waited for. */
+/**
+ * A promise that records whether it was awaited, to distinguish an error that the program has caught from one that
+ * nobody has seen.
+ */
 export class Watched<T> extends Promise<T> {
   isAwaited = false;
-  /** Returns an error if the calling code must not wait for it. */
+  /** Returns an error if the calling code must not await this promise. */
   refusal: (() => Error | undefined) | undefined;
 
   // biome-ignore lint/suspicious/noThenProperty: `await` and `catch` call it

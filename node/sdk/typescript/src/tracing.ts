@@ -92,7 +92,7 @@ export function inProducerSpan<T extends { id: string | undefined }>(
   const { context, trace } = api();
   if (!(context && trace)) return work();
   const options = { kind: PRODUCER, attributes: attributesOf(operation, queue, name) };
-  // A `traceparent` that the program has given stays.
+  // Do not overwrite a `traceparent` that the program has set itself.
   const isOwn = headers.traceparent === traceHeaders()?.traceparent;
   return trace.getTracer("wiber").startActiveSpan(`${operation} ${queue}`, options, context.active(), async (span) => {
     try {

@@ -11,12 +11,18 @@ import { log } from "./log.js";
 import { type JobFields, type JobRef, progressOf, wordsOf } from "./records.js";
 import { after, Latch } from "./time.js";
 
-/** A node takes so many waits on one connection. Further ones get another connection. */
+/** The maximum number of waits that a node accepts on one connection. Further waits get another connection. */
 const MAX_WAITS = 65_536;
-/** Pings find a frozen node. A node that is cut off closes the connections that have waits. */
+/**
+ * The interval of the pings that detect a frozen node. A node that is cut off closes the connections with waits by
+ * itself.
+ */
 const PING_MS = 1_000;
 const PAUSE_MS = 50;
-/** A timeout asks for its job's state, for at most so long. Of many timeouts at once, only the first ones ask. */
+/**
+ * A wait that times out asks for its job's state, for at most `LOOK_MS`. If many time out at once, only the first
+ * `MAX_LOOKS` ask.
+ */
 const [LOOK_MS, MAX_LOOKS] = [250, 8];
 
 interface Wait {
@@ -38,7 +44,7 @@ export class Waits {
   #lastTag = 0;
   #overflow: Waits | undefined;
   #connection: Connection | undefined;
-  /** It exists while `#serve` runs, and keeps the process alive while a wait is pending. */
+  /** A timer that keeps the process alive while a wait is pending. It exists while `#serve` runs. */
   #keeper: NodeJS.Timeout | undefined;
   #problem = "no node has answered yet";
   #looks = 0;
@@ -125,7 +131,7 @@ export class Waits {
     this.#keeper = undefined;
   }
 
-  /** Sends all waits to one node, and throws when that is lost. */
+  /** Sends all waits to one node, and throws when that connection is lost. */
   async #follow(connection: Connection): Promise<void> {
     connection.keepsProcess = false;
     connection.onPush = (text) => {

@@ -54,12 +54,15 @@ const PINGS_PER_LIMIT = 10;
 const WATCH_MS = 50;
 /** After the grace time, a handler has this long to stop. */
 const LAST_MS = 1_000;
-/** Then its answer is repeated for so long, which covers an election. */
+/** After a handler's time to stop, its job's answer is retried for this long, which covers an election. */
 const ANSWER_MS = 3_000;
-/** Each handler that cannot be stopped and keeps its job takes a connection. With more, the worker ends. */
+/**
+ * The maximum number of handlers that cannot be stopped and keep their jobs. Each needs a connection. With more,
+ * the worker ends.
+ */
 const MAX_STUCK = 256;
 
-/** Like `Connection.ask`, but a silent node keeps its connection. */
+/** Like `Connection.ask`, but does not close the connection if the node does not answer. */
 async function unlessSilent(connection: Connection, commands: string, count = 1): Promise<void> {
   const [asking, answered] = [connection.ask(commands, count), new Latch()];
   void Promise.allSettled([asking]).then(() => answered.set());
@@ -98,7 +101,7 @@ export class Worker<Data = unknown, Result = unknown> {
   #member: Connection | undefined;
   #hasJoined = false;
   #mustRejoin = false;
-  /** Gives up each handler that cannot be stopped. */
+  /** For each handler that cannot be stopped, the function that gives it up. */
   readonly #stuck = new Set<() => void>();
   /** The cluster in which the worker has last set its schedule, and whether it had log format 5. */
   #scheduledIn = "";
@@ -143,7 +146,8 @@ export class Worker<Data = unknown, Result = unknown> {
       maxRunMs: milliseconds(maxRunMs),
       maxDeliveries: undefined,
       maxMessageBytes: LARGEST_MESSAGE_BYTES,
-      // After a lost connection, the new node does not count the jobs that still run.
+      // Limit the concurrency here too, because after a lost connection the new node does not count the jobs that still
+      // run.
       places: new Places(concurrency),
       replace: (ended, giveUp) => this.#replace(ended, giveUp),
       stopping: new Latch(),
@@ -170,7 +174,8 @@ export class Worker<Data = unknown, Result = unknown> {
   /** Like `stop()`, with another grace time. Of several calls, the earliest end counts. */
   stop(options: Pick<WorkerOptions, "graceMs">): Promise<void>;
   stop(options?: Pick<WorkerOptions, "graceMs">): Promise<void> {
-    // As a listener, this method gets arguments that are not meant for it, so it refuses none.
+    // Only warn of a wrong argument: when this method is used as an event listener, it gets arguments that are not
+    // meant for it.
     if (typeof options === "number" || Object.hasOwn(options ?? {}, "grace"))
       log.warn("worker.stop ignores this argument; give a grace time as { graceMs: 5000 }");
     const graceMs = milliseconds(options?.graceMs) ?? this.#graceMs;
@@ -191,7 +196,7 @@ export class Worker<Data = unknown, Result = unknown> {
     this.#stuck.add(giveUp);
     ended.listen(() => this.#stuck.delete(giveUp));
     this.#shift.places.leave();
-    // A new membership does not count this job.
+    // Rejoin the queue: the new membership does not count the stuck job, so the next job gets its slot.
     this.#mustRejoin = true;
     if (this.#stuck.size > MAX_STUCK) void this.stop();
   }
@@ -280,7 +285,10 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  /** Joins at one node of the cluster that is `prepared`, and returns when that is lost or the worker stops. */
+  /**
+   * Joins the queue at one node of the cluster with the id `prepared`. Returns when that connection is lost or the
+   * worker stops.
+   */
   async #beMember(prepared: string): Promise<void> {
     const [{ cluster, stopping }, { name }] = [this.#shift, this.#queue];
     if (stopping.isSet) return;
@@ -314,7 +322,7 @@ export class Worker<Data = unknown, Result = unknown> {
     try {
       await cluster.revokeLost(connection);
       await this.#introduce(connection);
-      // The end of this connection counts as a crash, so only `#leave` closes it.
+      // Keep this connection open until `#leave`, even if the node is silent, because closing it counts as a crash.
       connection.closesWhenSilent = false;
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
       if (!stopping.isSet) await unlessSilent(connection, work + line(["HOLD", name, GROUP], { for: this.#holdMs }), 2);
@@ -350,7 +358,7 @@ export class Worker<Data = unknown, Result = unknown> {
     this.#shift.maxMessageBytes = limits?.max_message_bytes ?? LARGEST_MESSAGE_BYTES;
   }
 
-  /** Gives back the jobs that are on their way, and closes the connection when the others have ended. */
+  /** Gives back the jobs that are still in transit, and closes the connection when the running jobs have ended. */
   async #leave(connection: Connection, lastReceipt: string | undefined): Promise<void> {
     const { name } = this.#queue;
     await unlessSilent(connection, line(["STOP", name, GROUP], { after: lastReceipt })).catch((error) => {
@@ -364,7 +372,7 @@ export class Worker<Data = unknown, Result = unknown> {
     const name = `${fields.offset} ${fields.id}`;
     const known = this.#leases.get(name);
     if (known?.takesReceipts) {
-      // The job has come back while it runs here, and need not run again.
+      // The job was redelivered while it still runs here, so update its lease instead of running it again.
       [known.delivery, known.via] = [fields, connection];
       return;
     }
@@ -383,7 +391,8 @@ export class Worker<Data = unknown, Result = unknown> {
 
   #watchLeases(): void {
     this.#watch = undefined;
-    // In V8, each outgrown table of a collection points to the next. Once one is in the old heap, it keeps all later jobs alive.
+    // Copy the map to avoid a leak. In V8, each outgrown table of a collection points to the next, so one table in the
+    // old heap keeps all later jobs alive.
     this.#leases = new Map(this.#leases);
     for (const lease of this.#leases.values()) lease.watch();
   }

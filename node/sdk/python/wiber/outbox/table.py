@@ -51,7 +51,8 @@ def _random(dialect: Dialect) -> str:
 def _creation(dialect: Dialect) -> list[str]:
     if dialect == "sqlite":
         return schema(dialect)
-    # In PostgreSQL, `if not exists` fails beside another creation, and for an index it waits for all writers.
+    # Take a lock, and create the tables only if they are missing. In PostgreSQL, `if not exists` fails during a
+    # concurrent creation, and for an index it waits for all writers.
     lock, statements = "perform pg_advisory_xact_lock(hashtext('wiber_outbox'))", "; ".join(schema(dialect))
     is_missing = "to_regclass('wiber_outbox') is null or to_regclass('wiber_outbox_state') is null"
     return [f"do $$ begin if {is_missing} then {lock}; {statements}; end if; end $$"]
@@ -59,7 +60,7 @@ def _creation(dialect: Dialect) -> list[str]:
 
 @contextmanager
 def _joined(connection: object) -> Iterator[Database]:
-    """Joins the caller's transaction. Without one, leaves none open."""
+    """Joins the caller's transaction. If the caller has none, no transaction is left open afterwards."""
     database = database_of(connection)
     owes_commit = database.owes_commit() and not database.is_async
     try:

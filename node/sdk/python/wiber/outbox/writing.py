@@ -36,7 +36,8 @@ def _transaction(tx: object) -> Database:
 
 
 def _row_of(job: Message) -> tuple[str, str, str, str, str, str, bytes]:
-    # The cluster would refuse a numbered id of `new_id` if its row commits long after a later one.
+    # Use a random id. The cluster would refuse a numbered id from `new_id` if its row commits long after a row with a
+    # higher number.
     token, declaration = os.urandom(12).hex(), (job.declaration or b"").decode().strip()
     return job.id or token, token, job.topic, declaration, f" {job._options.decode()}", job.terms.decode(), job.body
 
@@ -44,7 +45,8 @@ def _row_of(job: Message) -> tuple[str, str, str, str, str, str, bytes]:
 def _statements(rows: Sequence[Sequence[object]]) -> Iterator[tuple[str, list[object]]]:
     for start in range(0, len(rows), _ROWS_AT_ONCE):
         piece = rows[start : start + _ROWS_AT_ONCE]
-        # Reading `wiber_outbox` here would make serializable transactions conflict with each other.
+        # Read only `wiber_outbox_state`, because reading `wiber_outbox` would make serializable transactions conflict
+        # with each other.
         statement = (
             "insert into wiber_outbox (job_id, token, queue, declaration, options, terms, body, created_ms) values "
             + ", ".join(["(?, ?, ?, ?, ?, ?, ?, NOW_MS)"] * len(piece))

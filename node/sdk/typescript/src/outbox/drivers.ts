@@ -56,7 +56,7 @@ export async function run<Row = Record<string, unknown>>(database: Database, sql
   if (!Array.isArray(rows)) throw wrongAdapter("an array of rows");
   // TypeORM answers an update or a delete with `[rows, count]`.
   const found: unknown[] = Array.isArray(rows[0]) && typeof rows[1] === "number" ? rows[0] : rows;
-  // An insert needs its rows only for a warning.
+  // Do not check the rows of an insert, because they are needed only for a warning.
   if (!sql.startsWith("insert") && found.some((row) => typeof row !== "object" || Array.isArray(row)))
     throw wrongAdapter("each row as an object with the names of its columns");
   return found as Row[];

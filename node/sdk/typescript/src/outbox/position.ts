@@ -1,9 +1,11 @@
 /**
- * A relay's side of the cluster: batches of jobs, each with the position that guards it.
+ * A relay's side of the cluster: it stores batches of jobs, each together with a *position* that prevents
+ * duplicates.
  *
- * The position is a key whose value lists the rows of the last batch. A relay reads it, takes these rows out of the table,
- * selects the next ones, and stores them with a new position that expects the old one. So a batch is stored only if all
- * earlier ones had left the table when it was selected. No rule depends on time, or on the order of commits.
+ * The position is a key whose value lists the rows of the last batch. A relay reads the position, takes these rows
+ * out of the table, and selects the next rows. It stores them with a new position, on condition that the old
+ * position is unchanged. So a batch is stored only if all earlier batches had left the table when it was selected.
+ * No rule depends on time, or on the order of commits.
  */
 
 import { type Cluster, NO_OLDER_FORM } from "../cluster.js";
@@ -13,7 +15,10 @@ import { type Commands, framed, joined, RESULT_TTL } from "../message.js";
 
 const TOPIC = "wiber.outbox";
 const DELAY = / --delay (\d+)/;
-/** No name has an underscore, because some clients turn such names into camel case. */
+/**
+ * The selected columns. None has an underscore in its name, because some database clients turn such names into
+ * camel case.
+ */
 export const COLUMNS = "seq, token, queue, job_id as id, declaration, options, terms, body, created_ms as created";
 
 export type Listed = [seq: number, token: string][];
@@ -46,7 +51,8 @@ export function isSound(row: Row): boolean {
 }
 
 function commandOf(row: Row, verb: string): Commands {
-  // A date counts from the insert, and is the same in each repeat, as that of a duplicate must be.
+  // Turn the delay into a date, counted from the insert. The date is then the same in each retry, which the check for
+  // duplicates requires.
   let options = row.options.replace(DELAY, (_, ms) => ` --at ${((Number(row.created) + Number(ms)) / 1000).toFixed(3)}`);
   if (verb === "ENQUEUE") options += row.terms + (options.includes(` --header ${RESULT_TTL}=`) ? "" : " --keep-result 0");
   return framed(`${verb} ${row.queue} ${row.body.length} --id ${row.id}${options}`, row.body);
@@ -74,7 +80,10 @@ export class Position {
     return record ? JSON.parse(record.text).rows : [];
   }
 
-  /** The cluster's retention spares only a topic with settings. */
+  /**
+   * Creates the position's topic with settings, because the cluster's retention would delete records of a topic
+   * without any.
+   */
   async #createTopic(): Promise<void> {
     try {
       await this.cluster.ask(line(["TOPIC", TOPIC], { create: true, keepPerKey: 1 }), { cluster: this.clusterId });
@@ -115,7 +124,7 @@ export class Position {
     // No other row has this id, so the job was stored, and cancelled during its delay.
     if (row.id === row.token) return true;
     if (!DELAY.test(row.options)) return false;
-    // Two equal jobs with a delay differ in their dates.
+    // Ask for the existing job, because two otherwise equal jobs with a delay differ in their dates.
     try {
       const answer = await this.cluster.ask(line(["JOB", row.queue, row.id]), { reads: true, older: NO_OLDER_FORM });
       const text = answer.document<{ text?: string | null } | null>()?.text;

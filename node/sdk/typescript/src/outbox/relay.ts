@@ -18,7 +18,7 @@ import { firstState, WAITING } from "./table.js";
 const [MAX_ROWS, MAX_BYTES] = [MAX_BATCH - 1, 1 << 20];
 const MAX_PRUNED_ROWS = 10_000;
 const [CHECK_MS, PAUSE_MS, STOP_MS, BEHIND_MS] = [5_000, 1_000, 5_000, 30_000];
-/** No repeat mends these refusals. After any other one, the row's queue waits. */
+/** The refusals that no retry can fix. After any other refusal, the relay pauses the row's queue. */
 const PERMANENT = /^(too_large|usage|n_must_be_int|needs_upgrade|id_\w+|bad_\w+|\w+_mismatch)$/;
 
 /** The outbox belongs to another cluster than the client's. */
@@ -55,7 +55,7 @@ export class Relay {
       throw new TypeError("a relay needs a pg.Pool, because a single client does not reconnect");
     const times = [milliseconds(keepMs), milliseconds(intervalMs)] as const;
     if (database instanceof events.EventEmitter) {
-      // Without a listener, a pool ends the process when the database closes an idle connection.
+      // Listen for errors. Without a listener, a pool ends the process when the database closes an idle connection.
       const report = (error: Error) => this.#reports.say("idle", `the outbox has lost a connection: ${error.message}`);
       database.on("error", report);
       this.#ended.listen(() => database.off("error", report));
@@ -111,13 +111,13 @@ export class Relay {
   }
 }
 
-/** A relay from one failure to the next. */
+/** The state of a relay between two failures. */
 class Mover {
   /** How many batches in a row have found that another relay had moved the position. */
   lostRaces = 0;
   #position: Position | undefined;
   #nextCheckMs = 0;
-  /** The rows of the next batch. It shrinks until a refused row is alone, and then grows again. */
+  /** The maximum number of rows in the next batch. It shrinks until a refused row is alone, and then grows again. */
   #limit = MAX_ROWS;
   /** The queues that take no jobs at the moment, and when to try each again. */
   readonly #held = new Map<string, number>();
@@ -137,7 +137,7 @@ class Mover {
     this.lostRaces = 0;
     if (!rows[0]) {
       this.#limit = MAX_ROWS;
-      // The backlog of a held queue can make the query slow. It must not keep the database busy.
+      // Pause longer after a slow query, so that the backlog of a held queue does not keep the database busy.
       return Math.max(this.intervalMs, Math.min(4 * (performance.now() - beganMs), PAUSE_MS));
     }
     if (!isSound(rows[0])) {
@@ -153,7 +153,7 @@ class Mover {
       if (error.index === 0 && error.code === "key_mismatch") {
         await this.#settle(await this.#position.read());
         this.lostRaces = lostRaces + 1;
-        // Another relay is at work, and a race would only slow it.
+        // Back off, because another relay is working, and competing would only slow it down.
         return Math.min(lostRaces * this.intervalMs, PAUSE_MS);
       }
       await this.#handleRefusal(this.#position, rows[0], rows.length, error);
@@ -161,7 +161,7 @@ class Mover {
     return 0;
   }
 
-  /** Makes sure that the table and the cluster belong together, and does the regular chores. */
+  /** Checks that the table and the cluster belong together, and does the periodic maintenance. */
   async #check(): Promise<Position> {
     const { database, cluster } = this;
     await cluster.ask("PING\n", { reads: true });
@@ -212,17 +212,19 @@ class Mover {
     for (const [queue, untilMs] of this.#held) if (untilMs <= performance.now()) this.#held.delete(queue);
     const queues = [...this.#held.keys()];
     const held = queues.length > 0 ? ` and queue not in (${queues.map(() => "?")})` : "";
-    // The statistics never expect a backlog. A limit that the planner cannot see makes it follow the index, not sort.
+    // Hide the limit from the planner, so that it follows the index instead of sorting. The table's statistics never
+    // predict a backlog.
     const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit (select ${this.#limit})`;
     const size = "sum(length(body) + length(options) + length(terms)) over (order by seq)";
     const sized = `select *, ${size} as bytes, row_number() over (order by seq) as place from (${oldest}) oldest`;
     const query = `select ${COLUMNS} from (${sized}) sized where bytes <= ${MAX_BYTES} or place = 1 order by seq`;
     const [rows, ids] = [await run<Row>(this.database, query, ...queues), new Set<string>()];
     for (const [at, row] of rows.entries()) {
-      // In SQLite, an edit by hand can store a text.
+      // Accept a string from SQLite, where a manual edit can store a text in this column.
       if (!types.isUint8Array(row.body) && !(typeof row.body === "string" && dialectOf(this.database) === "sqlite"))
         throw wrongAdapter("binary columns as a Buffer or Uint8Array");
-      // A batch cannot have an id twice, and its expectations do not see its own jobs.
+      // End the batch before this row if necessary: a batch cannot have an id twice, and an `--expect` does not see
+      // earlier jobs of the same batch.
       if (at > 0 && (ids.has(row.id) || row.options.includes(" --expect") || !isSound(row))) {
         this.#limit = at;
         return rows.slice(0, at);
@@ -232,7 +234,7 @@ class Mover {
     return rows;
   }
 
-  /** Takes relayed rows out of the waiting ones. */
+  /** Removes the relayed rows from the waiting rows. */
   async #settle(rows: Listed): Promise<void> {
     if (rows.length === 0) return;
     if (!rows.every(([, token]) => /^[0-9a-f]+$/.test(token)))

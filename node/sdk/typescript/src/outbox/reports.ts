@@ -1,4 +1,4 @@
-/** Logs a lasting problem once a minute. */
+/** Logs a persistent problem at most once a minute. */
 
 import { performance } from "../builtins.js";
 import { log } from "../log.js";

@@ -37,7 +37,8 @@ export async function createTable(database: Database): Promise<void> {
     for (const statement of schema("sqlite")) await run(database, statement);
     return;
   }
-  // In PostgreSQL, `if not exists` fails beside another creation, and for an index it waits for all writers.
+  // Take a lock, and create the tables only if they are missing. In PostgreSQL, `if not exists` fails during a
+  // concurrent creation, and for an index it waits for all writers.
   const lock = "perform pg_advisory_xact_lock(hashtext('wiber_outbox'))";
   const isMissing = "to_regclass('wiber_outbox') is null or to_regclass('wiber_outbox_state') is null";
   await run(database, `do $$ begin if ${isMissing} then ${lock}; ${schema().join("; ")}; end if; end $$`);
@@ -47,7 +48,7 @@ export async function createTable(database: Database): Promise<void> {
 export interface Status {
   /** The number of rows that are not relayed yet. */
   waiting: number;
-  /** The age of the oldest of them, or 0. */
+  /** The age of the oldest waiting row, or 0. */
   lagMs: number;
   /** The number of rows that the cluster has refused for good. Their column `error` has the cause. */
   setAside: number;

@@ -24,13 +24,15 @@ export async function insert(tx: Database, messages: Message[]): Promise<Stored[
   const ready = allReady(messages);
   if (ready) await ready;
   const rows = messages.map((job) => {
-    // The cluster would refuse a numbered id of `newId` if its row commits long after a later one.
+    // Use a random id. The cluster would refuse a numbered id from `newId` if its row commits long after a row with a
+    // higher number.
     const [token, declaration] = [crypto.randomBytes(12).toString("hex"), job.declaration?.trim() ?? ""];
     return [job.id ?? token, token, job.topic, declaration, job.lineOptions, job.terms, Buffer.from(job.body)] as const;
   });
   for (let start = 0; start < rows.length; start += ROWS_AT_ONCE) {
     const piece = rows.slice(start, start + ROWS_AT_ONCE);
-    // Reading `wiber_outbox` here would make serializable transactions conflict with each other.
+    // Read only `wiber_outbox_state`, because reading `wiber_outbox` would make serializable transactions conflict with
+    // each other.
     const statement =
       "insert into wiber_outbox (job_id, token, queue, declaration, options, terms, body, created_ms) values " +
       piece.map(() => "(?, ?, ?, ?, ?, ?, ?, NOW_MS)").join() +

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `steps/requests.rs` | the outcome of each step, wait, piece of a join and signal in the log |
 //! | `steps/audit.rs` | after each entry: which jobs start, sleep, wake and end, and what is left of them |
-//! | `steps/children.rs` | that children never displace their parent, when their join ends, and how long their results wait for disk space |
+//! | `steps/children.rs` | that children never displace their parent, when a join ends, how long results wait for space |
 //! | `steps/reports.rs` | what handlers have run and read |
 //! | `steps/retries.rs` | what the retry of a parent does to its joins and children |
 //! | `steps/rivals.rs` | with `--pairs`: unique names, keys, priorities and limits |
