@@ -236,7 +236,8 @@ fn open_folder(
             target.display()
         );
     }
-    // `--prepare` must not wait for other nodes. The normal start that follows waits for them instead.
+    // With `--prepare`, skip `settle`, because it may wait for other nodes. The normal start that follows runs it
+    // instead.
     let is_restored = !args.prepare && unstarted::settle(&args.data_root, spec, config, now_us, cli::say)?;
     let aside = if args.rebuild && !is_restored {
         rebuild::check(&args.data_root, spec, config)?;

@@ -226,7 +226,8 @@ async fn pass_on(
     seen_index: Option<u64>,
     other_leader: &impl Fn() -> Option<NodeSpec>,
 ) -> ForwardResult {
-    // Check first that the leader answers, because the request itself can take long.
+    // First check with a quick GET that the leader answers. The change request has a long timeout, so it would reveal
+    // an unreachable leader only late.
     if let Err(error) = admin::fetch(leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await {
         let (id, host, port) = (&leader.id, &leader.host, leader.admin_port());
         return ForwardResult::NotSent(format!(

@@ -442,8 +442,8 @@ impl Responder<'_> {
             account.written(self.out.len());
             self.out.clear();
             if self.out.capacity() > KEPT_OUT_BYTES {
-                // Free a large buffer. The next connection then reuses the same memory, which is still in the
-                // processor's cache.
+                // Free a large buffer instead of keeping it. The next connection that needs a buffer then gets this
+                // memory from the allocator, while the memory is still in the processor's cache.
                 self.out = Vec::new();
             }
         }

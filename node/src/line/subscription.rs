@@ -116,8 +116,8 @@ impl Subscription {
         let end = loop {
             match feed.next(&self.deliveries.account).await {
                 Ok(MemberNews::Jobs(lines, on_send)) => {
-                    // After a redelivery, mark the member's machine as possibly dead. If the machine has vanished,
-                    // further deliveries to the member would only use up the jobs' attempts.
+                    // After a redelivery, suspect that the member's machine is dead. Such a member must be found soon,
+                    // because further deliveries to it would only use up the jobs' attempts.
                     if let Some(address) = address.filter(|_| feed.has_redelivered()) {
                         self.clients.machines.suspect(address);
                     }

@@ -155,8 +155,8 @@ impl Outbox {
         }
     }
 
-    /// Removes and returns the oldest waiting bytes, if there are any. The result is a copy, so that closing the outbox
-    /// frees all its counted memory at once.
+    /// Removes and returns the oldest waiting bytes, if there are any. The result is a copy, not a reference into a
+    /// chunk. So closing the outbox frees all chunks at once, even while the result is still being written.
     pub(super) fn take(&self) -> Option<Bytes> {
         let mut queue = self.queue.lock();
         let Some((chunk, _)) = queue.chunks.front_mut() else {

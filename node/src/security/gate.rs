@@ -318,8 +318,8 @@ impl Gate {
                     address,
                     "the node-to-node port requires a node's certificate; all nodes need `tls:`",
                 );
-                // Keep reading instead of closing at once. Otherwise a node without TLS would mistake this node for one
-                // of Wiber's first release, and report it as connected.
+                // Keep reading instead of closing at once. A node without TLS takes an immediate close as a sign of
+                // Wiber's first release, and would wrongly report this node as connected.
                 discard(stream).await;
                 return None;
             }

@@ -145,8 +145,8 @@ impl ProbeSocket for UdpProbes {
 
     fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>> {
         Box::pin(async move {
-            // The buffer is one byte longer than a signed probe. So a datagram that is too long is recognised and
-            // refused instead of being cut.
+            // The buffer is one byte longer than a signed probe. The kernel cuts a longer datagram to the buffer's
+            // size. With the extra byte, the cut datagram still has an invalid length and is refused.
             let mut buffer = [0; PROBE_BYTES + SIGNATURE_BYTES + 1];
             loop {
                 let sockets = self.current_sockets();
@@ -300,8 +300,8 @@ mod arrival {
             );
         }
 
-        /// If the wall clock is set ahead while two datagrams are waiting, the second datagram must not get too large
-        /// an age either.
+        /// Two datagrams are waiting while the wall clock is set ahead. The jump is noticed when the first one is read,
+        /// but it must not inflate the age of the second one either.
         #[test]
         fn datagrams_that_waited_while_the_wall_clock_was_set_have_no_age() {
             let mut arrivals = Arrivals::default();

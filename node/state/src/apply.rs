@@ -185,8 +185,8 @@ impl State {
         keyed.map(|run| &run[0].topic).filter(replaces).collect()
     }
 
-    /// Updates the consumers for the records deleted so far. Call it before deleting further records for a different
-    /// reason.
+    /// Updates the consumers for the records deleted so far. Call it between two deletions that have different reasons,
+    /// so that the consumers see each deletion separately.
     fn follow_losses(&mut self) {
         if self.format.at_least(4) && self.topics.has_losses() {
             self.review_losses();

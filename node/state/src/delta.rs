@@ -233,9 +233,9 @@ impl DeltaSum {
 
     /// Adds the next delta.
     pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
-        // Merge the deltas now and then, which frees the rows that later deltas have replaced. Merge before storing
-        // `delta.expired`, the index up to which retention deletes. Otherwise, the merge could delete records of a
-        // topic that `delta` exempts from retention.
+        // Merge the deltas now and then, which frees the rows that later deltas have replaced. Do it before storing
+        // `delta.expired`, the index up to which retention deletes. The merge does not include the topics of `delta`
+        // yet. With the new index, it could delete records of a topic that `delta` exempts from retention.
         let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
         if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
             let merged = self.take_topics()?;

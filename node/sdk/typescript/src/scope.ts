@@ -16,13 +16,20 @@ export class Scope {
   /** The names of the steps that have ended inside this scope. If the scope fails, these names are free again, too. */
   readonly names: string[] = [];
   /**
-   * Whether the library has refused one of this scope's messages. Recorded here, because the user's code can
-   * replace that error.
+   * Whether the library has refused one of this scope's messages. A flag is needed because the user's code can
+   * catch the refusal and throw another error.
    */
   isRefused = false;
-  /** The messages that the iterable of a join adds. A step stores them, because later runs skip the iterable. */
+  /**
+   * The messages that a join's iterable enqueues while it lists the children. They are stored in an extra step,
+   * because later runs of the handler skip the iterable and would not enqueue them again.
+   */
   listed: Batch | undefined;
-  /** The messages that callbacks have added to the job's finish while this scope's code ran. */
+  /**
+   * The messages that callbacks without a step's context have enqueued while this scope's code ran. Each maps to
+   * the batch that holds it for now: the job's finish, which is stored when the job ends. `adopt` moves them to the
+   * step.
+   */
   readonly loose = new Map<Part, Batch>();
   readonly outer: Scope | undefined = runningScope();
 
@@ -32,14 +39,15 @@ export class Scope {
     readonly batch?: Batch,
   ) {}
 
-  /** Whether later runs skip its code. */
+  /** Whether later runs of the handler skip this scope's code, because this scope or an enclosing one is stored. */
   get isSkipped(): boolean {
     return this.state === "stored" || Boolean(this.outer?.isSkipped);
   }
 
   async run<T>(work: () => T): Promise<Awaited<T>> {
     try {
-      // The `then` of a returned promise must run in this scope, too.
+      // Wrap `work` in an async function, so that the `then` method of a promise that it returns also runs in this
+      // scope.
       const value = await current.run(this, async () => work());
       this.state = "returned";
       return value;
@@ -49,7 +57,10 @@ export class Scope {
     }
   }
 
-  /** Moves the messages of callbacks from the finish to `batch`, unless another step has taken them. */
+  /**
+   * Moves the messages in `loose` from the job's finish to `batch`. Skips those that another step has already
+   * moved.
+   */
   adopt(batch: Batch): void {
     for (const [part, finish] of this.loose) {
       if (!finish.parts.includes(part)) continue;
@@ -63,8 +74,9 @@ export class Scope {
    * await the enqueue.
    */
   async hold(messages: Message[]): Promise<Stored[]> {
-    // Use random ids. The cluster would refuse a numbered id from `newId` if the step ends long after a higher number
-    // was stored.
+    // Use random ids instead of the numbered ids of `newId`. These messages are stored only when the step ends, which
+    // can be long after this process has stored an id with a higher number. The cluster would then refuse the lower
+    // number.
     const parts = messages.map((message) => ({ message, id: message.id ?? crypto.randomBytes(12).toString("hex") }));
     this.batch?.add(parts);
     try {
@@ -84,7 +96,10 @@ export function runningScope(store?: StepStore): Scope | undefined {
   return scope;
 }
 
-/** Returns the running step that stores a message: one for this cluster, or one from the job with this store. */
+/**
+ * Returns the running step with which a new message must be stored, if there is one. If `target` is a cluster, the
+ * step's job must belong to that cluster. If `target` is a store, the step must belong to that store's job.
+ */
 export function stepFor(target: Cluster | StepStore): Scope | undefined {
   for (let scope = current.getStore(); scope; scope = scope.outer) {
     const { batch, store, state, name } = scope;

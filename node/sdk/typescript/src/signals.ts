@@ -1,7 +1,9 @@
 /**
- * Stops the workers of the process on SIGTERM and SIGINT, and decides who ends the process.
+ * Stops the workers of the process on SIGTERM and SIGINT, and decides whether the library or the program ends the
+ * process.
  *
- * The listener stays while jobs run, because `tsx` and exit hooks end a process in which nobody else listens.
+ * The library's signal listener stays installed while jobs run. Otherwise `tsx` and exit hooks would find no other
+ * listener, and would end the process.
  */
 
 import { performance } from "./builtins.js";
@@ -43,8 +45,9 @@ const takers = () => [...running].filter((worker) => worker.takesSignals);
 /**
  * Recognises an exit hook such as `signal-exit`, by its source code, because such hooks have no other common mark.
  *
- * An exit hook counts the listeners, and raises the signal again only if it is the only one. The hook and this
- * library would otherwise wait for each other.
+ * An exit hook counts the signal's listeners, and raises the signal again only if it is the only listener. So it
+ * leaves the exit to this library. If the library took the hook for the program's own listener, the library would
+ * in turn leave the exit to the hook, and the process would never end.
  */
 function isExitHook(listener: object): boolean {
   return /\.(listeners|listenerCount)\(.*\.kill\(/s.test(String(listener));
@@ -60,8 +63,10 @@ function onSignal(signal: NodeJS.Signals): void {
     if (takers().length === 0) giveWay(signal);
     else void stopAll({ beganMs: performance.now(), exits: !programListens(signal) });
   } else if (!programListens(signal)) {
-    // The program has stopped listening, so the library now ends the process. NestJS and others clean up, stop
-    // listening, and raise the signal again for that.
+    // A further signal has arrived, and the program has no listener of its own. NestJS and others do this to end the
+    // process: they clean up, remove their listener, and raise the signal again. So the library takes over ending the
+    // process. If that was already the library's task, a second signal gets its default effect, unless it is only a
+    // copy.
     if (!shutdown.exits) shutdown.exits = true;
     else if (performance.now() - shutdown.beganMs > ECHO_MS) giveWay(signal);
   }
@@ -81,7 +86,7 @@ async function stopAll(begun: Shutdown): Promise<void> {
   if (begun.exits) process.exit();
 }
 
-/** Lets the signal have the effect that it has without this library. */
+/** Removes this library's listeners. If no other listener is left, raises the signal again for its default effect. */
 function giveWay(signal: NodeJS.Signals): void {
   setListening(false);
   if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
@@ -90,7 +95,8 @@ function giveWay(signal: NodeJS.Signals): void {
 function setListening(isWanted: boolean): void {
   for (const signal of SIGNALS) {
     if (!isWanted) process.off(signal, state.listener);
-    // Prepend the listener, so that it still sees the listeners that `once` has added, before they are removed.
+    // Prepend the listener, so that it runs first. Node removes a listener that was added with `once` when it calls
+    // that listener, so `programListens` would miss it later.
     else if (!process.listeners(signal).includes(state.listener)) process.prependListener(signal, state.listener);
   }
 }

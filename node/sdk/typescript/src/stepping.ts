@@ -1,8 +1,8 @@
 /**
  * Stores the steps of a delivered job in its cluster, under the job's receipt.
  *
- * Each request is safe to repeat. During an outage, requests wait instead of throwing, because a handler would
- * mistake such an error for one of its step.
+ * Each request is safe to repeat. During an outage, requests wait instead of throwing, because the handler would
+ * take the error for a failure of the step's own function.
  */
 
 import type { Part } from "./batch.js";
@@ -35,8 +35,8 @@ import { sleep } from "./time.js";
 /** The pause between two attempts, which also gives a new delivery the time to arrive. */
 const PAUSE_MS = 500;
 /**
- * A lagging node cannot say which of a step's message ids is taken. The step is sent this many times before such a
- * refusal counts.
+ * How many times a step is sent before the refusal "a message id is taken" is final. A lagging node cannot say
+ * which of the step's messages has the taken id, but a later answer may.
  */
 const UNCLEAR_TRIES = 5;
 const STAY_FORMAT = 6;
@@ -48,11 +48,14 @@ export class Stepping implements StepStore {
   over: Error | undefined;
   /** Whether a wait or a join has ended the run, so that the handler's outcome does not count. */
   isAnswered = false;
-  /** The options of the wait or join in which the job sleeps once its handler has ended. Until then, the delivery goes on. */
+  /**
+   * The options of a wait or join whose sleep is postponed until the handler has ended. The worker keeps the job
+   * until then, and `fallAsleep` sends the request.
+   */
   postponed: string | undefined;
   /**
-   * For each step that has run but cannot be stored yet for lack of space: the job's error if the attempt is
-   * stopped meanwhile.
+   * The steps that have run but are still waiting to be stored, for example for lack of space. Each maps to the
+   * error with which the job is rejected if the attempt is stopped during that wait.
    */
   readonly unstored = new Map<string, Reject>();
   readonly reporter = new Reporter((options) => this.#send(options));
@@ -112,8 +115,8 @@ export class Stepping implements StepStore {
   }
 
   /**
-   * Stores a step whose function has run. A refusal must not lead to another attempt, which would run the function
-   * again.
+   * Stores a step whose function has run. If the cluster refuses the step, this method either waits and resends it,
+   * or throws a final error. An ordinary error would cause another attempt, which would run the function again.
    */
   async #store(name: string, options: string, parts: Part[], body: Encoded[1]): Promise<string> {
     const [{ lease, shift }, title] = [this, `the step ${name} of ${this.title}`];
@@ -176,8 +179,9 @@ export class Stepping implements StepStore {
   }
 
   /**
-   * Sends a wait or a join, but keeps a job with a unique name or a key from sleeping yet. Otherwise a cancellation
-   * would free the name and the key while the handler's `finally` blocks still run.
+   * Sends a wait or a join, which may put the job to sleep. For a job with a unique name or a key, `--stay`
+   * postpones the sleep until the handler has ended. If such a job slept at once, a cancellation would free its
+   * name and key while the handler's `finally` blocks still run.
    */
   async #maySleep(name: string, options: string, parts: Part[], again = options): Promise<void> {
     const [{ lease }, { cluster }] = [this, this.shift];
@@ -244,7 +248,8 @@ export class Stepping implements StepStore {
   async #repeat<T>(request: () => Promise<T>, throwsFullDisk = false): Promise<T> {
     const { lease } = this;
     for (let hasWarned = false; ; ) {
-      // Check only if the run is over, so that a step that has run is still stored after its handler was told to stop.
+      // Call `check` only once the run is over. `check` also throws if the handler was merely told to stop, and a step
+      // that has already run must still be stored in that case.
       if (this.isAnswered || !lease.isRunning) this.check();
       const { receipt } = lease.delivery;
       try {

@@ -39,8 +39,8 @@ export interface StepStore {
   readonly title: string;
   readonly maxMessageBytes: number;
   /**
-   * After a step that runs concurrently with a wait has failed, the handler has this long to fail, too. Otherwise
-   * the job sleeps.
+   * How long a sleep is put off after a step that ran concurrently with the wait has failed. This gives the step's
+   * error time to propagate out of the handler. If the handler has not failed by then, the job sleeps.
    */
   readonly failingMs: number;
   /**
@@ -53,7 +53,7 @@ export interface StepStore {
   holdsJobsOf(cluster: Cluster): boolean;
   /** Returns the steps that the job has begun, by `keyOf`. */
   load(): Promise<Map<string, StepFields>>;
-  /** Returns the stored step if there was one already. */
+  /** Stores a step. If the step was already stored, returns that earlier step. */
   save(name: string, value: Encoded, parts: Part[], ranMs: number): Promise<StepFields | undefined>;
   wait(name: string, timeoutMs: number | undefined): Promise<StepFields>;
   /** Returns whether the join is complete. */
@@ -68,7 +68,7 @@ export function keyOf(kind: JobStep["kind"], name: string): string {
 
 export class Steps<Store extends StepStore = StepStore> {
   readonly #names = new Set<string>();
-  /** The calls that have not ended, and those that have failed. */
+  /** The calls of `step`, `wait` and `join` that have not ended. The next field has the calls that have failed. */
   readonly #pending = new Set<Promise<unknown>>();
   readonly #failures = new Map<string, { call: Watched<unknown>; error: unknown }>();
   /** The steps that run, and the joins that list their children. */
@@ -81,17 +81,20 @@ export class Steps<Store extends StepStore = StepStore> {
    * handler.
    */
   readonly #failing = new Set<string>();
-  /** The steps whose functions have run and will run again. */
+  /** The steps that have failed. They are not stored, so their functions will run again in the handler's next run. */
   readonly #failed = new Set<string>();
   /** The steps whose messages or values were refused. */
   readonly #refused = new Map<string, Scope>();
   /** The steps and joins whose code runs. */
   readonly #open = new Set<Scope>();
-  /** For a step or a join, the topic of a message that was added to the finish while its code ran. */
+  /**
+   * Maps a step or a join to the topic of a stray message. A stray is enqueued while the step's or join's code
+   * runs, but outside its context, and so is added to the job's finish instead.
+   */
   readonly #strays = new Map<Scope, string>();
   /**
-   * The joins that an earlier retry of the job applies to. Their errors run the children again, and do not make the
-   * job dead.
+   * The joins to which an earlier retry of the job still applies. If such a join causes an error, its children run
+   * again, and the job does not become dead.
    */
   readonly dueRetries = new Set<string | undefined>();
   /** The number of calls that the handler has made after the run was over. */
@@ -105,16 +108,17 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * A refused step whose function another attempt would run again. It decides the attempt's outcome, however the
-   * handler wraps its error.
+   * The name of a step whose messages or value were refused, and whose function would run again in another attempt.
+   * This refusal decides the attempt's outcome, even if the handler wraps the error in another one.
    */
   get refused(): string | undefined {
     return [...this.#refused.values()].find((scope) => !scope.isSkipped)?.name;
   }
 
   /**
-   * Remembers a message that was added to the finish. If it comes from a callback that has lost its step's context,
-   * that step takes the message.
+   * Remembers a message that was added to the job's finish while steps or joins were running. If a callback has
+   * enqueued it, the callback may have lost its step's async context, so that step takes the message later. Any
+   * other message is only noted for `warnOfStrays`.
    */
   noteStray(part: Part, finish: Batch): void {
     for (const scope of this.#open) {
@@ -137,7 +141,10 @@ export class Steps<Store extends StepStore = StepStore> {
     );
   }
 
-  /** Warns that a failed step drops its messages. They may belong to other jobs that share a callback. */
+  /**
+   * Warns that a failed step drops its messages. If several jobs share a callback, the callback can run in this
+   * step's context, so some of the dropped messages may belong to other jobs.
+   */
   #warnOfDropped(name: string, { messages }: Batch): void {
     if (messages.length === 0) return;
     log.warn(
@@ -200,7 +207,8 @@ export class Steps<Store extends StepStore = StepStore> {
     const call = this.#call("wait", given, async (name, stored) => {
       refuseOthers(others, "a wait");
       checkSchema(schema);
-      // Treat a negative timeout as 0. A timeout computed from a date is negative in the run that wakes at that date.
+      // Treat a negative timeout as 0. A handler may compute the timeout as `date - now`. When the job wakes at that
+      // date, the handler runs again and computes a negative value.
       const leftMs = milliseconds(typeof timeoutMs === "number" ? Math.max(timeoutMs, 0) : timeoutMs);
       if ((leftMs ?? 0) > MAX_WAIT_MS)
         throw new RangeError("the timeout of a wait is at most 3650 days; leave it out to wait for ever");
@@ -237,7 +245,10 @@ export class Steps<Store extends StepStore = StepStore> {
     return wait ? this.#outsideSteps(`the join ${given}`, call) : call;
   }
 
-  /** Makes `call` reject if a step awaits it. A sleep waits for the running steps, so such a step would hang. */
+  /**
+   * Makes `call`, a wait or a join, reject if a step awaits it. Otherwise the two would deadlock, because the job
+   * sleeps only after all running steps have ended.
+   */
   #outsideSteps<T>(title: string, call: Watched<T>): Promise<T> {
     // Inside a step, `#call` has refused the call already.
     if (runningScope(this.store)) return call;
@@ -260,8 +271,9 @@ export class Steps<Store extends StepStore = StepStore> {
       if (!hasMore) await this.#storeListed(scope);
       this.#check();
       const piece = { from, messages, hasMore, isDetached };
-      // With another wait or join in progress, send the children now: the job may sleep there first, and these children
-      // must run meanwhile.
+      // Normally, return the last piece unsent, so that the caller sends it with the request to sleep. But if another
+      // call is pending, send the children now. The job may go to sleep in that other wait or join first, and these
+      // children must run during that sleep.
       if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
       if (await this.store.list(scope.name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
       from += messages.length;
@@ -299,8 +311,8 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /**
-   * Reserves the step's name, and calls `work` with the outcome from an earlier run. A forgotten `await` does not
-   * crash the process.
+   * Reserves the step's name, and calls `work` with the step's outcome from an earlier run, if there is one. If the
+   * returned promise rejects and nobody awaits it, the process does not crash.
    */
   #call<T>(
     kind: JobStep["kind"],
@@ -356,8 +368,8 @@ export class Steps<Store extends StepStore = StepStore> {
 
   /** Sends a request that may put the job to sleep, as soon as nothing else runs. */
   async #maySleep<T>(name: string, request: () => Promise<T>): Promise<T> {
-    // Warn if the wait is long: a step that awaits this call through another promise hangs, and cannot be told from a
-    // slow step.
+    // Warn if the running steps take long to end. One of them may be awaiting this call indirectly, through another
+    // promise, which is a deadlock. The library can only warn, because that looks the same as a slow step.
     const advice = `if one of them awaits ${name}, the job hangs, so await it before that step`;
     const warn = () => log.warnOnce(`a job cannot sleep in ${name} until the steps beside it have ended; ${advice}`);
     do {

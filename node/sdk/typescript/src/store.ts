@@ -28,13 +28,16 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
     return { id: sentId, duplicate: outcome === "duplicate" && !isOwnId, offset: Number(offset) || undefined };
   }
   const { id, duplicate, serial } = JSON.parse(text.slice("OK enqueued ".length));
-  // A duplicate of an id that this call has generated is only its own retry, so it is not reported. For a job without a
-  // delay, the serial is twice the offset.
+  // If this call has generated the id, a duplicate of that id can only come from the call's own retry. So do not report
+  // it as a duplicate. For a job without a delay, the serial is twice the offset.
   const offset = serial % 2 === 0 ? serial / 2 : undefined;
   return { id, duplicate: duplicate && !(isOwnId && id === sentId), offset, serial };
 }
 
-/** Stores the messages in one commit. With `refusesDuplicates`, a job with a known id refuses the batch. */
+/**
+ * Stores the messages in one commit. With `refusesDuplicates`, the whole batch is refused if a job's id is already
+ * known.
+ */
 export async function store(cluster: Cluster, messages: Message[], refusesDuplicates: boolean): Promise<Stored[]> {
   const preparing = allReady(messages);
   if (preparing) await preparing;

@@ -35,7 +35,11 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
   /** The next offset or logical time. Until a node has named it, `#first` has the options for the start. */
   #next: number | undefined;
   #first: object;
-  /** What the position refers to: the cluster, the log entries that created and last showed the topic, and a time. */
+  /**
+   * Identifies the history to which the position belongs, so that a restore or a recreated topic is noticed. It
+   * holds the cluster's id, the log index that created the topic, the last log index at which the topic was seen,
+   * and the latest time seen.
+   */
   #origin = { cluster: "", created: 0, seenIndex: 0, seenTime: 0 };
   #connection: Connection | undefined;
   #events: (StoredRecord<Data> | Error)[] = [];
@@ -100,7 +104,8 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
       const connection = this.#connection;
       try {
         if (await connection.closed.wait(PROBE_MS)) await this.#cluster.retry(() => this.#connect());
-        // Probe with a strong read. A node that is cut off just sends no records, but it fails this read.
+        // Check the node with a strongly consistent read. A node that is cut off from the cluster sends no records,
+        // which looks like a quiet topic. But such a node fails this read.
         else await connection.ask(line(["READ", this.#topic], { last: 0, key: this.#options.key }));
       } catch (error) {
         if (error instanceof NodeFailed || !connection.closed.isSet) {
@@ -167,7 +172,11 @@ export class Subscription<Data = unknown> implements AsyncIterableIterator<Store
     [origin.seenIndex, origin.seenTime] = [Math.max(origin.seenIndex, origin.created), Math.max(origin.seenTime, now)];
   }
 
-  /** Goes on with the restored records that are unread, or else with the first one of the new cluster. */
+  /**
+   * Chooses the position after the cluster was replaced, for example by a restore. Continues with the restored
+   * records that are still unread. If there are none, continues with the first record that the new cluster has
+   * stored.
+   */
   async #enterNewCluster(now: number): Promise<void> {
     const [since, earlier] = [(this.#origin.seenTime + 1e-6).toFixed(6), this.#next];
     if (now <= this.#origin.seenTime || this.#options.table || earlier === undefined) {

@@ -162,8 +162,8 @@ export function newTask(
   };
   const textOf = (data: unknown) => validating(() => jsonOf(name, schema, data));
   const message = (data: unknown, given?: JobOptions) => queue.message(textOf(data), optionsOf(given));
-  // A schema's output need not be JSON. If the data of a direct call is not, the job that is made for the call gets no
-  // data.
+  // For a direct call without a `job`, make up a job. Give that job `null` as its data if JSON would change the data,
+  // which can happen because a schema's output need not be JSON.
   const call = (data: unknown, job?: Job) =>
     handler(data, job ?? newJob(changeIn(data, true) ? null : data, { queue: queue.name, name }, false));
   return Object.assign(Object.defineProperty(call, "name", { value: name }), {

@@ -37,10 +37,12 @@ function program(): string {
 }
 
 /**
- * Runs `wiber up --temporary`, until `stop` or the end of `test`. Meanwhile `WIBER_ADDR` names it, so queues without a
- * client use it. A worker starts at once, so import a module that has one only after this call.
+ * Runs `wiber up --temporary`, until `stop` or the end of `test`. Meanwhile `WIBER_ADDR` points to this cluster, so
+ * queues without a client use it. A worker connects as soon as it is created, so import a module that creates a
+ * worker only after this call.
  *
- * If it is `exclusive`, every client uses it, whatever its addresses are, and the workers that run already are stopped.
+ * With `exclusive`, every client uses this cluster, whatever its own addresses are, and the workers that already
+ * run are stopped.
  */
 export async function temporaryCluster(test?: TestContext, { exclusive = false } = {}): Promise<TemporaryCluster> {
   for (const { queueName } of running)

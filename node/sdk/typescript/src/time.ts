@@ -20,7 +20,10 @@ export function after(ms: number, wake: () => void, keepsProcess = true): () => 
   return () => clearTimeout(timer);
 }
 
-/** A one-time event. Unlike a promise in `Promise.race`, it keeps no memory for the waits that have ended. */
+/**
+ * A one-time event. A wait that has ended leaves nothing in the latch. A long-lived promise, in contrast, holds
+ * memory for every `Promise.race` in which it was used.
+ */
 export class Latch {
   isSet = false;
   /** Created at the first listener, because each job has a latch, and few latches get a listener. */

@@ -46,7 +46,10 @@ function api(): Api {
   return (globalThis as { [API]?: Api })[API] ?? {};
 }
 
-/** Returns the headers of the current span. The cluster lets only these two differ in a repeated message. */
+/**
+ * Returns the headers `traceparent` and `tracestate` of the current span. Other trace headers are left out, because
+ * the cluster lets only these two differ when a message is sent again with the same id.
+ */
 export function traceHeaders(): Headers | undefined {
   const [{ context, propagation }, found] = [api(), {}];
   if (!context) return undefined;

@@ -56,7 +56,7 @@ export class Waits {
     return ofClusters.get(cluster) as Waits;
   }
 
-  /** Returns the record of the job when it has ended, or `null` for an unknown job. */
+  /** Waits until the job has ended, and returns the job's details. Returns `null` for an unknown job. */
   ended(job: JobRef, isAhead: boolean, timeoutMs: number | undefined): Promise<JobFields | null> {
     if (this.#pending.size >= MAX_WAITS) {
       this.#overflow ??= new Waits(this.cluster);

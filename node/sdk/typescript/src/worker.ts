@@ -39,7 +39,7 @@ export interface WorkerOptions<Data = unknown> {
   cron?: string;
   /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
   zone?: string;
-  /** The record of a job names the worker of each attempt. The default is `<host>:<pid>`. */
+  /** The worker's name, which a job's details show for each attempt. The default is `<host>:<pid>`. */
   name?: string;
   /** The version of your program, which is recorded with the name. The default is none. */
   version?: string;
@@ -48,13 +48,19 @@ export interface WorkerOptions<Data = unknown> {
 }
 
 const PING_MS = 500;
-/** An operator can change the limit of a message, so the worker asks for it again after so many pings. */
+/**
+ * The worker asks for the maximum message size again after this many pings, because an operator can change that
+ * limit.
+ */
 const PINGS_PER_LIMIT = 10;
 /** A job gets its timers at most this long after its arrival. */
 const WATCH_MS = 50;
 /** After the grace time, a handler has this long to stop. */
 const LAST_MS = 1_000;
-/** After a handler's time to stop, its job's answer is retried for this long, which covers an election. */
+/**
+ * After `LAST_MS` has passed, the worker keeps trying to send a job's answer for this long. That is enough for an
+ * election.
+ */
 const ANSWER_MS = 3_000;
 /**
  * The maximum number of handlers that cannot be stopped and keep their jobs. Each needs a connection. With more,
@@ -196,7 +202,8 @@ export class Worker<Data = unknown, Result = unknown> {
     this.#stuck.add(giveUp);
     ended.listen(() => this.#stuck.delete(giveUp));
     this.#shift.places.leave();
-    // Rejoin the queue: the new membership does not count the stuck job, so the next job gets its slot.
+    // Rejoin the queue. The current membership still counts the stuck job against the worker's concurrency. A new
+    // membership does not, so the worker can receive another job in its place.
     this.#mustRejoin = true;
     if (this.#stuck.size > MAX_STUCK) void this.stop();
   }
@@ -267,7 +274,11 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  /** Sets each schedule once in each cluster and format, and later only if it is missing: a newer worker may have changed it. */
+  /**
+   * Sets the worker's schedules. All are set before the worker first joins, and again when the cluster or its support
+   * for log format 5 has changed. Other calls set only the missing schedules, because a newer worker may have changed
+   * the existing ones.
+   */
   async #schedule(): Promise<void> {
     const { name, declaration } = this.#queue;
     const cluster = this.cluster.until(this.#shift.stopping);
@@ -352,7 +363,10 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  /** Describes the worker, and learns the limit of a message, unless the node is too old. */
+  /**
+   * Tells the node about this worker, and learns the maximum message size. A node that is too old does not report
+   * the size.
+   */
   async #introduce(connection: Connection): Promise<void> {
     const limits = (await connection.askIfKnown(this.#introduction))?.document<{ max_message_bytes?: number }>();
     this.#shift.maxMessageBytes = limits?.max_message_bytes ?? LARGEST_MESSAGE_BYTES;
@@ -391,8 +405,9 @@ export class Worker<Data = unknown, Result = unknown> {
 
   #watchLeases(): void {
     this.#watch = undefined;
-    // Copy the map to avoid a leak. In V8, each outgrown table of a collection points to the next, so one table in the
-    // old heap keeps all later jobs alive.
+    // Copy the map to avoid a memory leak. When a `Map` outgrows its hash table, V8 links the old table to the new one.
+    // If one old table has reached the garbage collector's old generation, that chain keeps all later tables and their
+    // jobs alive.
     this.#leases = new Map(this.#leases);
     for (const lease of this.#leases.values()) lease.watch();
   }

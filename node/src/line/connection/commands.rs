@@ -260,8 +260,8 @@ impl Reader<'_> {
     /// Submits a pull directly after the preceding writes, so that a worker's answer and its next pull share a commit.
     async fn pull_at_once(&mut self, key: Key, (max, wait_ms): (u64, u64), text: &[u8]) -> Option<()> {
         self.submit().await?;
-        // Begin the pull early only if the responder's queue is almost empty. Otherwise a client that does not read its
-        // answers could hold jobs.
+        // Begin the pull early only if the responder's queue is almost empty. A longer queue can mean that the client
+        // does not read its answers. An early pull would then take jobs that the client never sees.
         let is_next = self.replies.capacity() + 1 >= PENDING_REPLIES;
         let begun = if is_next {
             self.session.begin_pull(&key, max).await

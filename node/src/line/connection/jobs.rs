@@ -1,5 +1,5 @@
-//! Handles the commands that write single jobs. Each is ordered and batched like the older command (a variant of
-//! `Command`) that it extends.
+//! Handles the commands that write single jobs. Each of them extends an older command, a variant of `Command`: for
+//! example, `ENQUEUE` extends `PUBLISH`. The newer command is ordered and batched like the older one.
 
 use wiber_broker::Finish;
 use wiber_protocol::{
@@ -85,8 +85,8 @@ impl Reader<'_> {
             Err(wrong) if has_verb("FAIL") => {
                 return more(self.reply(PendingReply::Line(error_line(wrong.error))).await);
             }
-            // End the connection after any other invalid write. Messages may follow a `DONE` or a `STEP`, and they must
-            // not be stored as separate publishes.
+            // End the connection after any other invalid write. Messages may follow a `DONE` or a `STEP`. If the node
+            // read on, it would store those messages as separate publishes.
             Err(wrong) => return Box::pin(self.give_up(wrong.error)).await,
             Ok(write) => write,
         };

@@ -187,8 +187,9 @@ impl Responder<'_> {
         };
         let shares_commit = begun.is_some();
         let mut jobs = pin!(maybe_done(self.session.pull(key, max, begun, give_up)));
-        // Reading a job takes one yield to the scheduler. Delay the previous answer by that one yield, so that the
-        // answer and the job go out in one write.
+        // The pull shares a commit with the worker's previous command, but reading the pull's job takes one yield to
+        // the scheduler. Wait for that yield before flushing, so that the answer to the previous command and the job go
+        // out in one write.
         if shares_commit && jobs.as_mut().now_or_never().is_none() {
             tokio::task::yield_now().await;
         }

@@ -179,8 +179,8 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        // Also answer a publish with `--sole` like an enqueue if it got a job-specific refusal. Such a job counts as a
-        // plain publish otherwise.
+        // An enqueue with `--sole` is classified as a plain publish. If it got a job-specific refusal, answer it like
+        // an enqueue nevertheless.
         let is_sole_refused = request == Some(&Request::Publish)
             && matches!(outcome, PublishOutcome::NoSuchGroup | PublishOutcome::Job(_));
         if (request == Some(&Request::Enqueue) || is_sole_refused) && self.answer_enqueue(topic, id, outcome)

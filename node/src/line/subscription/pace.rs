@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Maximum number of busy subscriptions that run before the node's other tasks get a turn. A commit passes through a dozen
-/// tasks, and each task would otherwise wait for all subscriptions.
+/// Maximum number of busy subscriptions that run before the node's other tasks get a turn. A commit passes through a
+/// dozen tasks, one after another. Without this limit, each of those tasks would first wait for all busy subscriptions
+/// to run.
 pub(in crate::line) const AT_ONCE: usize = 64;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
 /// The shortest pause between two pages. A computed pause below this is skipped.

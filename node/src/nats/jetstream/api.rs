@@ -125,9 +125,10 @@ impl Call {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
-            // Decide whether the pull can start at this stage. Ending a `no_wait` pull tells the client that there are
-            // no more messages, so this node must have caught up with the leader first. If there are messages, the
-            // commit of their delivery confirms that it has.
+            // Decide whether the pull can start at this stage. A `no_wait` pull that ends empty tells the client that
+            // there are no more messages. That is only reliable once this node has caught up with the leader. A pull
+            // for which there are unread messages may start earlier, because the commit of their delivery confirms that
+            // the node has caught up.
             let is_ready = match stage {
                 CallStage::Arrived => !request.no_wait,
                 CallStage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),

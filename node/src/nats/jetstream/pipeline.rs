@@ -66,7 +66,8 @@ async fn submit(
     mut steps: RequestQueue,
     started: mpsc::Sender<Started>,
 ) {
-    // All queued steps share one deadline for finding a leader. Otherwise their waits would add up.
+    // If a batch has waited in vain for a leader, the steps queued behind it reuse its expired deadline. Otherwise each
+    // of them would wait for the full timeout again.
     let mut missed_deadline = None;
     let mut unanswered = Unanswered::default();
     while let Some(step) = steps.next().await {

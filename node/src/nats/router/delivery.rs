@@ -36,7 +36,8 @@ pub(super) enum Sender {
     Anybody,
     /// A client that does not want its own messages.
     Deaf(ConnectionId),
-    /// A push consumer. It serves the members of a queue group on this node, whose backlog it knows.
+    /// A push consumer. In a queue group, its message goes to a member on this node if there is one, because the
+    /// consumer knows the backlog only of local members.
     Consumer,
 }
 

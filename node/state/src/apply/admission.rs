@@ -141,8 +141,9 @@ impl State {
         }
         if let Some(origin) = extras.releases {
             let waiting = self.delayed.get(&record.topic, &record.id);
-            // Refuse to release a job that is on hold. After the leader found the job due, a retry of another job may
-            // have taken its unique name back.
+            // Refuse to release a job that is on hold, which means that it waits for another job with its unique name.
+            // That can happen after the leader has found this job due: a retry of the other job may have taken the name
+            // back since then.
             let is_held = |due| due == Due::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))

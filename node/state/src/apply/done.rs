@@ -63,8 +63,8 @@ impl State {
         self.consumers.declare(origin, key.clone(), &changes.group, env)
     }
 
-    /// Declares a queue on behalf of a program. Remembers the applied values, so that the program's next start does not undo
-    /// an operator's changes.
+    /// Declares a queue on behalf of a program, and remembers the values that were applied. At the program's next
+    /// start, the declaration is compared with these values, so that repeating it does not undo an operator's changes.
     pub(super) fn declare_by(
         &mut self,
         origin: Origin,
@@ -195,8 +195,8 @@ impl State {
         }
     }
 
-    /// Records that a job's record is deleted early, meaning less than `keep_done` after the job ended. `wiber queues`
-    /// reports early deletions. Call this before deleting the record.
+    /// Notes an early deletion if the record at `offset` belongs to a job that ended less than `keep_done` ago. `wiber
+    /// queues` reports early deletions. Call this before deleting the record.
     fn note_if_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
         let keep_ms = self
             .topics

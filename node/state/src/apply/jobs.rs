@@ -179,8 +179,8 @@ impl State {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
             lost = card.end_run(AttemptOutcome::WorkerLost, date_ms);
-            // Trim the list to `KEPT_RUNS` before adding the new attempt, not after. If the job is never sent, the new
-            // attempt is withdrawn, and the card must still have `KEPT_RUNS` earlier attempts.
+            // Trim the earlier attempts to `KEPT_RUNS` first, and then add the new attempt on top. The new attempt is
+            // withdrawn if the job is never sent, and the card must still have `KEPT_RUNS` attempts after that.
             oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
             card.runs.push(StoredAttempt {
                 start_ms: card.since_enqueue(date_ms),

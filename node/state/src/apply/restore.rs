@@ -210,8 +210,8 @@ impl State {
             .map(|(name, _)| name)
     }
 
-    /// Returns whether replacing the topic `name` would lose data. An empty queue and the schedules of its workers do
-    /// not count as data, because the workers declare them again after a deletion.
+    /// Returns whether replacing the topic `name` would lose data. An empty queue does not count as data, and neither
+    /// do the schedules that its workers have set. The workers declare both again after a deletion.
     fn is_taken(&self, name: &Arc<str>, stamp: Option<Stamp>) -> bool {
         let has_cards = |number| {
             self.jobs

@@ -187,7 +187,8 @@ impl State {
                     StreamRefusal::Outdated,
                 )?;
                 self.consumers.reset(&key, *offset, env);
-                // A reset past the end of the stream is probably a mistake, so it does not trigger the deletion of messages.
+                // After a reset, check for messages that no consumer needs any more, unless the reset goes past the end
+                // of the stream. Such a reset is probably a mistake, and must not cause messages to be deleted.
                 *offset <= self.topics.next_offset(&key.topic)
             }
             ConsumerOp::Delete => self.consumers.remove(&key).then_some(true).ok_or(gone)?,

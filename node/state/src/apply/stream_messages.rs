@@ -116,8 +116,8 @@ impl State {
             }
         }
         match self.exceeded_limit(record, Some(topic), claims)? {
-            // Exempt this message, which the leader publishes, from the limit on tracked records. It only replaces
-            // another message: either the one that defined the schedule, or an expired one.
+            // Exempt a message that the leader itself publishes from the limit on tracked records. The message does not
+            // add to the total, because it replaces either the message that defined a schedule, or an expired message.
             PublishOutcome::TooManyTracked
                 if is_leader_task && (ends_schedule || message.expect_subject.is_some()) =>
             {

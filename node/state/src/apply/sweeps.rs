@@ -21,8 +21,8 @@ const REVIEW_MS: u64 = 1_000;
 
 impl State {
     /// Returns the progress of the deletion that the log entry `log_index` requested in `topic`. The result is `None`
-    /// while the deletion's sweeps still run. After that, it is the number of deleted records that the request's own
-    /// outcome did not count.
+    /// while the deletion's sweeps still run. After that, it is the number of records that the sweeps deleted in
+    /// addition to those reported in the request's outcome.
     pub fn swept(&self, topic: &str, log_index: u64) -> Option<u64> {
         self.sweeps
             .uncounted(topic, log_index)

@@ -54,9 +54,9 @@ pub struct Pieces {
 }
 
 impl FoundRecords {
-    /// Returns a callback that collects the topic's records and pieces in `self`. Call it once for each record,
-    /// starting with the piece `first`. Its arguments are the record's Lamport stamp and byte range. Pass `None` as the
-    /// range for a record of another topic.
+    /// Returns a callback that collects the topic's records and pieces in `self`. Call the callback once for each
+    /// record of the batch, starting with the first record of the piece `first`. The callback's arguments are the
+    /// record's Lamport stamp and byte range. Pass `None` as the range for a record of another topic.
     fn visitor(&mut self, first: &Piece, note: &EntryNote) -> impl FnMut(u64, Option<Range<usize>>) {
         let (mut lamport, mut ordinal) = (first.lamport_before, first.ordinal);
         move |received, place| {

@@ -178,9 +178,9 @@ impl Consumers {
         groups.flat_map(move |(key, group)| group.holders.due_by(until_ms).map(move |token| (key, token)))
     }
 
-    /// Returns a time after `clock_ms` at which a retry is due. An earlier retry may exist, because only each
-    /// consumer's first and last retry are indexed. A due retry needs no work from `apply`: the record merely becomes
-    /// deliverable.
+    /// Returns a time after `clock_ms` at which a retry is due. It need not be the earliest such time, because only
+    /// each consumer's first and last retry are indexed. A due retry needs no work from `apply`: the record merely
+    /// becomes deliverable.
     pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.

@@ -81,9 +81,9 @@ impl FormatRules {
         self >= Self::Format4
     }
 
-    /// Whether an isolated job (one that has crashed workers) stops counting as running at its deadline if it has lost
-    /// its worker. Before log format 5, the job could count against `max_running` for ever if another isolated job was
-    /// due earlier.
+    /// Whether an isolated job (one that has crashed workers) gets its own timer when it loses its worker. The job then
+    /// stops counting as running at its deadline. Before log format 5, the job could count against `max_running` for
+    /// ever if another isolated job was due earlier.
     pub(crate) fn watches_orphans(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
@@ -112,7 +112,7 @@ impl FormatRules {
         self >= Self::Format5
     }
 
-    /// Whether the state keeps a card (a record of id, attempts and outcome) for each job of a queue.
+    /// Whether the state keeps a card for each job of a queue. A card holds the job's id, attempts and outcome.
     pub(crate) fn keeps_cards(self) -> bool {
         self >= Self::Format5
     }
@@ -138,7 +138,8 @@ impl FormatRules {
         self >= Self::Format6 && !mutant::is_broken(Mutant::LateExtensionIgnored)
     }
 
-    /// Whether a redriven job keeps its receipt when its first attempt is not counted because of a full disk.
+    /// Whether a redriven job keeps its receipt after its first attempt was excused (not counted) because of a full
+    /// disk. With 0 attempts, the job would otherwise look undelivered, and its worker's answer would be refused.
     pub(crate) fn keeps_excused_receipts(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::ExcusedRetryExpires)
     }

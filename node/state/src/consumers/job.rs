@@ -178,8 +178,10 @@ impl Pending {
     /// Returns whether the job accepts a worker's answer.
     ///
     /// Returns false for a rejected job, a parked job, and a redriven job that is not delivered yet. Otherwise a late
-    /// acknowledgement by offset would undo the rejection, parking or redrive. If `trusts_receipt` is set, a job with a
-    /// receipt counts as delivered even if that attempt was not counted.
+    /// acknowledgement by offset would undo the rejection, parking or redrive.
+    ///
+    /// A redriven job with 0 attempts normally counts as not delivered. But its attempt may just not have been counted.
+    /// So if `trusts_receipt` is set, a job that has a valid receipt counts as delivered.
     pub(crate) fn is_open(&self, trusts_receipt: bool) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0 && !(trusts_receipt && self.delivery > 0);
         self.place != PendingPlace::Parked && self.failure != Some(Failure::Rejected) && !is_unseen

@@ -120,7 +120,8 @@ impl JetStream {
         }
         (account["name"], account["id"], account["stream_detail"]) =
             (json!("$G"), json!("$G"), listed.into());
-        // Report no limits in these two fields, which the Prometheus exporter reads as the account's limits.
+        // Set these two fields to `u64::MAX`, meaning no limit, because the Prometheus exporter reads them as the
+        // account's limits.
         (account["reserved_memory"], account["reserved_storage"]) = (json!(u64::MAX), json!(u64::MAX));
         Ok(account)
     }

@@ -138,8 +138,8 @@ impl Pulls {
         while let Some(mut pull) = self.waiting.pop_front() {
             match pull.backlog(router) {
                 None => continue,
-                // Skip a slow client only while other requests remain to be tried. The delivery is already counted, so
-                // a slow client must get the message if no other client can take it.
+                // Skip a slow client only while other requests remain to be tried. If all clients are slow, one of them
+                // still gets the message, because the delivery is already counted.
                 Some(MAX_BACKLOG..) if congested < self.waiting.len() => {
                     congested += 1;
                     self.waiting.push_back(pull);

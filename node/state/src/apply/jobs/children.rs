@@ -161,7 +161,8 @@ impl State {
         let card = self.edit_card(child.number, Slot::Offset(child.offset), |card| {
             card.parent = Some(link);
         });
-        // If the group's filter skips the child, `store` has already cancelled it. Count that end in the join.
+        // The child may have ended already: `store` cancels a child that the group's filter skips. Tell the join about
+        // such an end, and also about a child that replaces an earlier one.
         if card.end.is_some() || renews {
             self.jobs.tell_joins(&card);
         }
@@ -315,8 +316,8 @@ impl State {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
                 continue;
             };
-            // Update the child's state in the join. The state may be stale in a reopened join, because a complete join
-            // ignores retries of its children.
+            // Copy the child's current state into the join. A complete join ignores retries of its children, so its
+            // copy may be stale when the join is reopened.
             if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
                 self.jobs.joins.note_end(link, card.state());
             }

@@ -66,8 +66,9 @@ impl State {
         }
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
-        // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, check even
-        // if no job to replace was found: the new job may replace an earlier job of the batch, which is not stored yet.
+        // Replacing a job cancels it, so check that the group can track one more cancelled job. In a batch, do this
+        // check for every job that asks to replace another, even if no such job was found. The job to replace may be an
+        // earlier job of the same batch, which is not stored yet.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {
@@ -268,8 +269,8 @@ impl State {
             self.jobs.labels.release(old.user);
         }
         self.jobs.cards.insert(number, Slot::Offset(offset), &card);
-        // The group's filter may skip this job, which then never runs. If a client may be waiting for the skipped job,
-        // end the job as cancelled.
+        // The group's filter may skip this job, which then never runs. If the job was enqueued or delayed, a client may
+        // be waiting for it, so end it as cancelled. Otherwise just discard its card.
         let group = self.consumers.get(&Key::queue(record.topic.clone()));
         if group.is_some_and(|group| !group.definition.filters.is_empty())
             && self.open_job(number, offset, self.clock_ms).is_none()

@@ -38,12 +38,14 @@ impl State {
 
     /// Returns whether the job in `slot` is dead and another job has since taken its unique name.
     ///
-    /// Two kinds of job do not count as having taken the name:
+    /// A dead job can be *parked*: it keeps its key locked. For a parked job, two kinds of other job do not count as
+    /// having taken the name:
     ///
-    /// - A job that waits for the key which the dead job has parked (keeps locked). Otherwise the two jobs would wait
-    ///   for each other. After the retry, both hold the name, and the key's lock keeps them from running at once.
-    /// - A delayed job, whose key is unknown. It becomes the dead job's successor. It does count if it has a successor
-    ///   of its own.
+    /// - A job that waits for the same key. If it counted, there would be a deadlock: it waits for the dead job's key,
+    ///   and the dead job could not be retried without the name. After the retry, both jobs hold the name, and the
+    ///   key's lock keeps them from running at once.
+    /// - A single delayed job, whose key is unknown. It becomes the dead job's successor. But if the delayed job has a
+    ///   successor of its own, the name counts as taken.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
         let Some(name) = self.name_of_dead(number, slot) else {
             return false;

@@ -74,9 +74,11 @@ impl State {
         }
     }
 
-    /// Reopens joins of a retried parent, so that their failed children run again. This affects the join that the
-    /// worker blamed for the error. It also affects each join with dead children, which have probably caused the
-    /// failure, unless a stored step or join may depend on that join's outcomes.
+    /// Reopens joins of a retried parent, so that their failed children run again. Two kinds of join are reopened:
+    ///
+    /// - The join that the worker blamed for the error.
+    /// - A join with dead children, because they have probably caused the failure. Such a join is not reopened if a
+    ///   later stored step or join may depend on its outcomes.
     pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
         let (mut has_later_step, mut later_join_ms) = (false, None);
         for step in card.steps.iter().rev() {
@@ -176,8 +178,8 @@ impl State {
             if let Some(id) = step.join() {
                 self.jobs.joins.edit(id, |join| {
                     join.parent = (new.number, new.offset);
-                    // Blame a join in which the old job was still waiting, so that its children are stored again. They
-                    // were cancelled when the old job ended.
+                    // If the old job was still waiting in this join, the join's children were cancelled when the old
+                    // job ended. Mark the join as blamed, because that makes the new job store the children again.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
                 self.cover_by_retry(id);

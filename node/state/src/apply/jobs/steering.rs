@@ -183,7 +183,7 @@ impl State {
             },
         );
         // The group keeps a bounded list of the cancelled jobs that it must skip. If that list is already long, delete
-        // the job's record instead of adding to the list.
+        // the job's stored message, so that the job needs no place in the list.
         if self
             .consumers
             .get(&Key::queue(queue.clone()))

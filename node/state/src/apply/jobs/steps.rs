@@ -304,8 +304,8 @@ impl State {
         let note = has_value.then(|| (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64));
         let (date_ms, sleeps, mut is_new) = (self.now().date_ms, plan.sleeps_until_ms.is_some(), true);
         self.edit_card(number, slot, |card| {
-            // Never use a time before the end of an earlier step. Cluster time can go backwards, but `reopen_joins`
-            // orders the joins by these times.
+            // Never use a time before the end of an earlier step, even though cluster time can go backwards.
+            // `reopen_joins` relies on these times to tell which join came first.
             let ends_ms = card.steps.iter().filter_map(|step| step.end_ms);
             let now_ms = ends_ms.fold(card.since_enqueue(date_ms), u64::max);
             let new = StoredStep {

@@ -252,8 +252,8 @@ impl State {
     /// Removes the cards of the done jobs among `offsets`, if a request has just deleted their records. An example of
     /// such a request is a NATS purge with a wildcard subject.
     pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
-        // Skip topics with `keep_per_key`. A job displaced by a newer record of its key also counts as cancelled, but must
-        // keep its result.
+        // Skip topics with `keep_per_key`. The code below recognizes a purged job by its fate `Cancelled`. In such a
+        // topic, a job that was displaced by a newer record of its key has the same fate, but must keep its result.
         let topic = self
             .topics
             .get(queue)
@@ -360,8 +360,8 @@ impl State {
             card = self.jobs.cards.get(number, slot)?;
         }
         let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
-        // Remove jobs until their count is slightly below `max_ended_jobs`. If the count stayed exactly at the limit,
-        // every further ended job would cause a page visit.
+        // Remove jobs until their count is slightly below `max_ended_jobs`. If removal stopped exactly at the limit,
+        // each job that ends would exceed the limit again, and cause another page visit.
         let is_excess = self.ended_jobs() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
         let is_early = matches!(visit, VisitReason::Early(until_ms) if ended_ms <= until_ms)
             && finished_ms.is_some()

@@ -122,8 +122,8 @@ impl State {
             downtime_ms: 0,
             is_unsure: false,
             is_out_of_work: false,
-            // Do not delete the key's older records here. Records that a newer one had replaced were already deleted
-            // when the backup was made.
+            // Setting `sweeps_key` keeps the topic from deleting the key's older records. No deletion is needed,
+            // because the backup does not contain the records that newer ones had replaced.
             sweeps_key: true,
             is_light: message.is_light,
             age_ms: 0,

@@ -106,9 +106,9 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.of_key(key).is_none())
         };
-        // If only errors are erased, stop at `log_start_offset`. A job at or after that offset ends or loses its error
-        // as soon as its record is deleted. The exception is a job with a copy in a dead letter, so visit all jobs if
-        // such a copy exists.
+        // If only errors are erased, stop at `log_start_offset`. Later jobs need no visit, because such a job ends or
+        // loses its error as soon as its record is deleted. That is not true of a job with a copy in a dead letter, so
+        // visit all jobs if any has such a copy.
         let end = if walk.with_keys || self.pending().has_copies() {
             u64::MAX
         } else {

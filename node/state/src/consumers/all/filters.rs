@@ -54,8 +54,9 @@ impl Filters {
         }
     }
 
-    /// Returns the names of the consumers whose filters may match `subject`. The index has a sorted set of names for
-    /// each prefix of `subject`. Each set is read starting after the name `after`, and wraps around.
+    /// Returns the names of the consumers whose filters may match `subject`. For `a.b.c`, these are the consumers
+    /// indexed under the empty prefix, `a.`, `a.b.` and `a.b.c`. Each prefix has a sorted set of names, which is read
+    /// starting after the name `after` and wrapping around.
     pub(crate) fn covering<'a>(
         &'a self,
         stream: &str,

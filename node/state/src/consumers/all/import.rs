@@ -39,8 +39,8 @@ impl Consumers {
                 && topic.is_some_and(|topic| topic.size_of(offset).is_some())
                 && !mutant::is_broken(Mutant::ImportDropsPending)
         };
-        // Make sure that each message has at least one attempt left. A worker that is handling the message now will
-        // acknowledge it to the old server, so this cluster must be able to deliver it again.
+        // Make sure that each message has at least one attempt left. A worker may be handling the message now, but its
+        // acknowledgement will go to the old server. So this cluster must be able to deliver the message again.
         let most_attempts = definition.max_deliveries().map_or(u64::MAX, |max| max - 1);
         let unacknowledged = at.unacknowledged.iter().take(MAX_UNACKNOWLEDGED);
         for message in unacknowledged.filter(|message| is_open(message.offset)) {

@@ -252,7 +252,8 @@ impl Consumers {
 
 impl Consumers {
     /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work. Call it
-    /// before and after a request deletes records, so that these records count as cancelled and not as lost.
+    /// before and after a request deletes records. That separates the request's deletions from other losses, so that
+    /// its records count as cancelled and not as lost.
     pub(crate) fn settle(&mut self, name: &Arc<str>, topics: &Topics) {
         self.settle_if(name, topics, |seen, sums| seen != sums);
     }

@@ -63,8 +63,9 @@ impl Consumers {
     /// Returns whether any consumer needs the record at `offset`. Skips consumers whose filters cannot match the
     /// record's key.
     ///
-    /// The search starts with the consumer that follows `after`. This is a shortcut for consumers that acknowledge in
-    /// the order of their names: the next consumer then still needs the record, so the search ends at once.
+    /// The search starts with the consumer that follows `after` by name. This is a shortcut for the case that consumers
+    /// acknowledge in the order of their names. If `a` has just acknowledged the record, `b` still needs it, so the
+    /// search ends at once.
     pub(crate) fn any_needs(
         &self,
         topics: &Topics,

@@ -57,8 +57,9 @@ impl Consumers {
         }
     }
 
-    /// Applies a node's request for messages. `is_kept` is true if the stream deletes the messages that no consumer
-    /// needs. A consumer without acknowledgements then keeps each message until it is sent.
+    /// Applies a node's request for messages. `is_kept` is true if the stream keeps a message only while a consumer
+    /// needs it. In that case, a consumer without acknowledgements holds on to each delivered message until the node
+    /// has sent it, so that the stream does not delete it first.
     pub(crate) fn deliver(
         &mut self,
         key: &Key,

@@ -67,7 +67,8 @@ impl Consumers {
         });
     }
 
-    /// Turns the failure that a worker has just reported into a deferral without a delay. Returns false if the job has ended.
+    /// Turns the failure that a worker has just reported into a deferral without a delay, so that the attempt does not
+    /// count. Returns false if the job has ended.
     pub(crate) fn excuse_failure(&mut self, key: &Key, offset: u64, env: Env<'_>) -> bool {
         let job = self.get(key).and_then(|group| group.pending().get(&offset));
         let has_failed =

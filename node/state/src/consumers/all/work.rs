@@ -190,8 +190,9 @@ impl Consumers {
         }
     }
 
-    /// Handles a worker's request to extend the deadline of a cancelled job. The handler still runs, so the job must
-    /// keep its key and its unique name. Before log format 6, only the worker's later jobs get more time.
+    /// Handles a worker's request to extend the deadline of a cancelled job. The deadline is extended, because the
+    /// handler still runs, and the job must keep its key and its unique name meanwhile. Before log format 6, the
+    /// request extends only the deadlines of the jobs that the worker received later.
     fn extend_cancelled(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self
             .get(key)

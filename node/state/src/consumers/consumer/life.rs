@@ -94,8 +94,8 @@ impl Consumer {
         let transition = self.next_delivery(offset, holder, context.now_ms);
         self.tell_observers(offset, transition, context);
         let terms = context.source.terms_of(offset, None);
-        // Do not lock the key again for a job that has already unlocked it, because a later job may hold the lock by
-        // now.
+        // After `order: key` was turned off, a redelivered job must not lock its key again. The job may already have
+        // given up that lock, and a later job may hold it by now.
         let may_lock = self.definition.by_key()
             || !self.format_rules.unlocks_sleepers()
             || !self.pending.contains_key(&offset);

@@ -344,7 +344,8 @@ impl Holders {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.last_timed_out = job.delivery;
             }),
-            // The job never reached the worker, so the delivery does not count against the holder's limit.
+            // The job never reached the worker, so give the delivery back to the holder's `remaining`. A holder whose
+            // `max_in_flight` is 0 is drained, and gets nothing back.
             Transition::Unsent => self.edit(job.holder, |holder| {
                 holder.remaining = holder.remaining.saturating_add(holder.max_in_flight.min(1));
             }),
@@ -389,7 +390,8 @@ impl Holders {
     }
 
     /// Removes a record from its holder, and returns the record's own deadline. The deadline of the holder's next
-    /// record is raised to at least that value.
+    /// record is raised to at least that value, because a record must not time out before one that its holder received
+    /// earlier.
     pub(crate) fn release(&mut self, number: u64, delivery: u64) -> u64 {
         let (mut due_ms, mut has_ended) = (0, false);
         self.edit(number, |holder| {

@@ -2,12 +2,14 @@
 //! from which the consumer looks for new jobs. The ledger's own *cursor* is at the search, or ahead of it at the next
 //! record that matches the filter. A *gap* is a range of deleted offsets.
 //!
-//! Deleting records does not visit idle consumers. Instead, the ledger knows the total number of a consumer's jobs, and
-//! treats the jobs that are in no known state as *gone*. The topic's deletion counters give an upper bound for the lost
-//! jobs. Gone jobs count as lost up to that bound, and as cancelled beyond it.
+//! Deleting records does not visit idle consumers, so the ledger must infer which jobs were deleted. It knows the total
+//! number of the consumer's jobs. The jobs that are in no known state must have been deleted, and are called *gone*.
+//! The topic counts its lost records, which gives an upper bound for the lost jobs. Gone jobs count as lost up to that
+//! bound, and as cancelled beyond it. For example, if 10 jobs are gone and the topic has lost 7 records, 7 jobs count
+//! as lost and 3 as cancelled.
 //!
-//! The result is exact, except if losses and cancellations both happen between two calls of [`Ledger::settle`], or if the
-//! consumer's filter would have skipped some deleted records.
+//! The result is exact, except if losses and cancellations both happen between two calls of [`Ledger::settle`], or if
+//! the consumer's filter would have skipped some deleted records.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -56,8 +58,8 @@ pub(crate) struct Ledger {
 
     /// Maps the offset of each dead job to the offset of its open dead letter.
     letters: Paged<u64, u64>,
-    /// A baseline for counting lost dead letters: the dead-letter topic's count of lost records when `dead` last rose
-    /// from 0. No letter that is open now can be among those earlier losses.
+    /// A baseline for counting lost dead letters: how many records the dead-letter topic had already lost when `dead`
+    /// last rose from 0. Those losses happened before any letter that is open now was stored, so they are subtracted.
     letters_lost_before: u64,
     /// The most recent offset ranges whose jobs were deleted before the cursor reached them. Each item has the form
     /// `((first, last), is_lost)`. If `is_lost` is false, the jobs count as cancelled.
@@ -300,8 +302,8 @@ impl Ledger {
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
         let lost = gone.min(all_lost.saturating_sub(self.seen.0));
         let cancelled = (gone - lost).min(all_cancelled.saturating_sub(self.seen.1));
-        // The remaining records were deleted because other consumers finished them. If this consumer has no filter,
-        // those records were its jobs too, so they count as lost.
+        // Any gone jobs beyond `lost + cancelled` were deleted because other consumers had finished those records. If
+        // this consumer has no filter, those records were its jobs too, so they count as lost.
         if unended.backlog.selects_all() {
             (gone - cancelled, cancelled)
         } else {
@@ -338,8 +340,9 @@ impl Ledger {
     }
 
     /// Advances the ledger's cursor to the position where the consumer searches for new jobs. With a filter, the cursor
-    /// continues to the next matching record. Otherwise the counts could be wrong: every record that is deleted ahead
-    /// of the cursor counts as a lost or cancelled job, even if it does not match the filter.
+    /// continues to the next matching record. The reason is that the ledger cannot test a deleted record against the
+    /// filter. So every record that is deleted ahead of the cursor counts as a lost or cancelled job, even if it did
+    /// not match.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
         if self.is_quiet {
             return;

@@ -114,8 +114,8 @@ impl DeadLetterMarks {
         self.end_of_range(offset).map_or(offset, |last| last + 1)
     }
 
-    /// Returns whether the topic `dead` has a letter that is older than the consumer and may not be redriven or dropped
-    /// yet.
+    /// Returns whether the topic `dead` may have an open letter that is older than the consumer. A letter is open if it
+    /// has been neither redriven nor dropped.
     pub(crate) fn inherits_open_letter(&self, dead: &Topic) -> bool {
         const MOST_VISITS: usize = 256;
         let stored = std::iter::successors(dead.next_stored(0), |offset| dead.next_stored(offset + 1));

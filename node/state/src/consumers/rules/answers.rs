@@ -124,8 +124,8 @@ impl Consumer {
             Ack::InProgress => {
                 let due_ms = self.timeout_ms(job.attempts, now_ms);
                 // If the holder (member or pull) still has the job, extend only the holder's deadlines and leave the
-                // job unchanged. Do the same if the holder has already nacked the job, because a late extension must
-                // not overwrite the nack's delay.
+                // job unchanged. Do the same if the holder has already nacked the job. The job's `due_ms` is then the
+                // end of the nack's delay, which a late extension must not overwrite.
                 if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked))
                 {
                     let (holder, delivery) = (job.holder, job.delivery);

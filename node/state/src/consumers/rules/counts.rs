@@ -55,9 +55,9 @@ impl Consumer {
             .0
             .saturating_sub(self.progress.redeliveries)
             + self.backlog.passed_records(source).0;
-        // Infer the consumer's start offset, which older log formats did not store. The consumer started at offset 1 if
-        // its job count equals the number of offsets before its cursor, and no job was counted twice. Otherwise use its
-        // current position as the start.
+        // Infer the consumer's start offset, which older log formats did not store. If the consumer has reached as many
+        // jobs as there are offsets before its cursor, it must have started at offset 1, provided that no job was
+        // counted twice. Otherwise use its current position as the start.
         let first = if reached + 1 == self.backlog.next()
             && self.marks.count() == 0
             && !self.observers.history.has_begun_twice()

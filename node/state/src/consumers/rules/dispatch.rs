@@ -116,9 +116,9 @@ impl Consumer {
         }
         self.reserve_lane_of(awaited, false);
 
-        // If no job is left to answer, treat all members as responsive again, because a member that timed out could
-        // otherwise never prove that it is alive. Ignore parked and sleeping jobs here, because they can stay pending
-        // for days.
+        // If no job is left to answer, treat all members as responsive again. A member that has timed out proves that
+        // it is alive by answering a job, which it now cannot do. Parked and sleeping jobs do not count as left,
+        // because they can stay pending for days.
         if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping() {
             self.holders.end_all_silence();
         }
@@ -162,9 +162,10 @@ impl Consumer {
         }
     }
 
-    /// Pauses redeliveries while all members hang, so that the jobs do not use up their attempts. Returns the end of
-    /// the pause. Redeliveries never stop entirely, because some workers report a failure by simply not answering.
-    /// Without `max_deliveries`, there is no pause. Only the members that `counts` accepts are considered.
+    /// Returns until when redeliveries are paused, if all members hang. The pause keeps the jobs from using up their
+    /// attempts. Redeliveries never stop entirely, because some workers report a failure by simply not answering.
+    /// Instead, each pause is twice as long as the one before. Without `max_deliveries`, there is no pause. Only the
+    /// members that `counts` accepts are considered.
     fn redelivery_paused_until_ms(&self, now_ms: u64, counts: fn(&Holder) -> bool) -> Option<u64> {
         let since_ms = self
             .members()

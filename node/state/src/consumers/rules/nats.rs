@@ -177,7 +177,8 @@ impl Consumer {
             && pending.waiting(Wait::Letter).is_empty()
             && pending.range(..offset).nth(pending.len() / 2).is_some()
         {
-            // Most pending messages end here, so rebuilding the lists is faster than removing the messages one by one.
+            // This acknowledgement ends more than half of the pending messages, so rebuilding the lists is faster than
+            // removing the messages one by one.
             let earlier: Vec<_> = pending.range(..last).map(|(earlier, _)| *earlier).collect();
             for earlier in earlier {
                 self.count_end(earlier, JobState::Done);

@@ -167,9 +167,9 @@ impl Consumer {
         }
     }
 
-    /// Moves the group to the offset `next`, and forgets its pending jobs. A redriven job stays pending, because its
-    /// dead letter cannot be redriven twice. But if the group will reach that job's original record again, the redriven
-    /// job is forgotten too.
+    /// Moves the group to the offset `next`, and forgets its pending jobs. A redriven job stays pending. It would
+    /// otherwise never run, because its dead letter cannot be redriven twice. But if the group will reach that job's
+    /// original record again from `next`, the redriven job is forgotten too.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
         self.backlog.keep_cancelled_from(next, source);

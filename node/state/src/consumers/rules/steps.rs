@@ -50,8 +50,9 @@ impl Consumer {
         due.len() as u64
     }
 
-    /// Returns a sleeping job that still holds or awaits its key's lock although `order: key` is off. With that setting off,
-    /// children may have keys, and a child would deadlock if it waited for a lock held by its sleeping parent.
+    /// Returns a sleeping job that still holds or awaits its key's lock although `order: key` is off. Such a job must
+    /// give up the lock. With the setting off, children may have keys, and a child would deadlock if it waited for a
+    /// lock held by its sleeping parent.
     pub(crate) fn sleeper_to_unlock(&self) -> Option<u64> {
         let first = self.pending().first_locked_sleeper();
         first.filter(|_| self.format_rules.unlocks_sleepers() && !self.definition.by_key())

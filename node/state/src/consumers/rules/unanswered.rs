@@ -42,8 +42,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// Minimum number of attempts before a pulled job can be isolated. Such a job is isolated when its second-to-last
-/// attempt times out. The job may have crashed its worker, because with a pull a crash shows only as a timeout.
+/// A pulled job whose second-to-last attempt times out is isolated for its last attempt, if it has had at least this
+/// many attempts. The job may have crashed its worker: with a pull, a crash shows only as a timeout.
 const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
@@ -66,8 +66,9 @@ impl Consumer {
             if extends && !self.format_rules.spares_neighbours() {
                 self.dismiss(number, context);
             } else if was_alone && !is_pull && !extends {
-                // An isolated job has timed out at this member. The member may be waiting for a full batch of jobs,
-                // which never comes while jobs are delivered alone. So end the isolation of all waiting jobs.
+                // An isolated job has timed out at this member. The member may answer only once it has collected a full
+                // batch of jobs. It never gets a full batch while each job is delivered alone, so end the isolation of
+                // all waiting jobs.
                 while let Some(offset) = self.pending().first_due(Wait::Alone, u64::MAX) {
                     self.pass(offset, Transition::Cleared, context);
                 }

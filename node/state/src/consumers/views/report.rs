@@ -112,8 +112,8 @@ impl Consumer {
     }
 
     /// Returns whether a waiting pull must commit a request, so that the group learns that the pull exists. That is
-    /// needed if members hold jobs and the group has seen no recent pull. Otherwise the group would not know that a
-    /// pull could take over the jobs of a hung member.
+    /// needed if members hold jobs and the group has seen no recent pull. If one of these members hangs, the group must
+    /// know that a pull can take over the member's jobs.
     pub fn overlooks_pulls(&self, now_ms: u64) -> bool {
         let is_known = self.active_ms > 0 && now_ms < self.timeout_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())

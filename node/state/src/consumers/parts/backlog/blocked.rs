@@ -50,8 +50,9 @@ impl Backlog {
         }
         let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
         if blocked.len() >= SAMPLED / 4 {
-            // Extrapolating from the samples would give too few blocked records, because the newest records are blocked
-            // less often than the rest. So also count all records before the oldest unblocked record as blocked.
+            // Extrapolating from the samples can give too few blocked records, because the newest records are blocked
+            // less often than the rest. So use a second lower bound: the records before the oldest unblocked record in
+            // the samples all count as blocked.
             let newer = others
                 .first()
                 .map_or(0, |oldest| source.topic.count(*oldest..end));

@@ -35,8 +35,8 @@ pub(super) struct Lane {
     pub turn: (u64, u64),
     pub is_above_share: bool,
     /// When the lane began to wait without a running job. The next two fields record when the lane delivered:
-    /// `last_turn` is its latest delivery, and `earlier_turns` lists up to `weight - 1` deliveries before that. All
-    /// three fields hold values of the counter `LaneRotation::count`.
+    /// `last_turn` is its latest delivery, and `earlier_turns` lists up to `weight - 1` deliveries before that. These
+    /// are not clock times: all three fields hold values of the counter `LaneRotation::count`.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,

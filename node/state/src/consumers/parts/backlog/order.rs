@@ -95,8 +95,8 @@ impl Backlog {
     /// Notes that the search has skipped the record of `key` at `offset`. If the key has no lock yet, creates one and
     /// marks it as taken, because the current plan is about to deliver an earlier record of the key.
     pub(super) fn note_passed(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
-        // Keep the lowest skipped offset. Each priority has its own cursor, so a later record may have been skipped
-        // first.
+        // Keep the lowest skipped offset. With priorities, records are not skipped in offset order, because each
+        // priority has its own cursor. So `offset` can be lower than the offset that is already noted.
         if self
             .locks
             .passed_from(key)

@@ -354,8 +354,8 @@ impl Backlog {
         }
     }
 
-    /// Sorts more records into lanes after a delivery. That is needed if a single lane is filled only on demand, or if
-    /// the sorting has stopped at the limit of lanes.
+    /// Sorts more records into lanes after a delivery. That is needed in two cases: the consumer has a single lane,
+    /// which is refilled only when it runs empty, or the sorting had stopped at the limit of lanes.
     pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) {
         if self.lanes().sorts_lazily() || self.lanes().get(id).has_rest {
             self.sort(steps, source);

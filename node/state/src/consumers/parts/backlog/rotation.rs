@@ -74,8 +74,8 @@ impl Lanes {
     /// Records that the lane `id` has delivered a job, and moves the lane back in the delivery order.
     pub(super) fn pass_turn(&mut self, id: LaneId) {
         let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
-        // This lane may have been served ahead of its turn. So do not advance the virtual clock beyond the earliest
-        // turn of the waiting lanes.
+        // Advance the virtual clock, but not beyond the earliest turn of the waiting lanes. The lane that was just
+        // served may have been served ahead of its turn, so its turn can be later than theirs.
         let first = self
             .turns
             .next

@@ -491,7 +491,7 @@ impl Backlog {
         let has_later_records = self.format_rules.sorts_after_review() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
         // A consumer with a single lane normally resumes sorting after each delivery. If the lane's whole backlog was
-        // deleted, no delivery follows, so sorting must resume here.
+        // deleted, no delivery follows to trigger that. So set `is_behind` here, which makes the sorting resume.
         lanes.sorting.is_behind |= has_later_records && lanes.parts == 0 && lanes.backlog == 0;
         let low = lanes.lowest().unwrap_or(next);
         lanes.sorting.earlier.retain(|split| split.end > low);

@@ -20,8 +20,8 @@ pub(super) struct LaneSorting {
     pub is_behind: bool,
     /// Whether jobs are held back until the backlog is sorted into lanes.
     pub holds_jobs: bool,
-    /// True from a change of the filter until a worker asks for a job. Meanwhile no record is skipped, so a user can
-    /// still correct a mistyped filter.
+    /// True from a change of the filter until a worker asks for a job. Meanwhile the sorting skips no record that the
+    /// new filter excludes. So a user can still correct a mistyped filter without missing jobs.
     pub awaits_worker: bool,
     /// The offset below which the topic has indexed its records by lane.
     pub indexed_to: u64,
@@ -48,8 +48,8 @@ pub(super) struct LaneSorting {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OffsetsBeforeSplit {
     pub parts: u64,
-    /// The offset that each lane had reached, for each priority. The map's key is a hash of lane name and priority,
-    /// because a lane's name is part of a record's key, which may have to be erased.
+    /// The offset that each lane had reached, for each priority. The map's key is a hash of lane name and priority. The
+    /// name itself is not stored, because it is part of a record's key, and keys may have to be erased.
     pub from: BTreeMap<(u64, u64), u64>,
     /// The offset reached by every lane that has no entry in `from`.
     pub end: u64,

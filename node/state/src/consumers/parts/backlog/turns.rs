@@ -66,7 +66,8 @@ impl LaneRotation {
         (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND, self.count + 1);
     }
 
-    /// Reindexes a changed lane. A lane that becomes able to start a job keeps its unused turns of the current round.
+    /// Reindexes a changed lane. If the lane has just become able to start a job, it gets a turn. That turn may lie up
+    /// to one round in the past, so the lane keeps its unused turns of the current round, but no older ones.
     pub(super) fn follow(&mut self, id: LaneId, lane: &mut Lane) {
         if lane.has_job() && lane.is_open() {
             if lane.spot.turn.is_none() {
