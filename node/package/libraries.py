@@ -63,8 +63,8 @@ def write_wheel(
 
 
 def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> None:
-    # Add the repository, because npm checks that it is the publishing one. Add the commit, which a repeated release
-    # compares.
+    # Add the repository, because npm checks that the package is published from the repository that it names. Add the
+    # commit, so that a repeated release can compare it with its own commit.
     if repository := os.environ.get("GITHUB_REPOSITORY"):
         source = {"type": "git", "url": f"git+https://github.com/{repository}.git"}
         manifest = manifest | {"repository": source, "gitHead": os.environ["GITHUB_SHA"]}
@@ -80,7 +80,7 @@ def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> N
 def platform_tag(programs: Path) -> str:
     """Returns the wheel's platform tag, which names the oldest system that runs the programs."""
     if sys.platform == "darwin":
-        # `./dev package` builds for this version.
+        # `./dev package` builds for macOS 11.0.
         return f"macosx_11_0_{platform.machine()}"
     glibc = subprocess.check_output([HERE / "needed-glibc", *programs.iterdir()], text=True)
     return f"manylinux_2_{int(glibc.split('.')[1])}_{platform.machine()}"

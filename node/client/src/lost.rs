@@ -13,8 +13,8 @@ use wiber_protocol::revocation::ConnectionName;
 /// The answer after which a change may still take effect.
 pub(crate) const UNDECIDED: &[u8] = b"ERR timeout_waiting_commit";
 
-/// The names of the lost connections. The client sends no change while this set has a name, so the set never exceeds the
-/// number of connections that were open at the same time.
+/// The names of the lost connections. The client sends no change until this set is empty again. So the set never has
+/// more names than there were connections open at the same time.
 #[derive(Debug, Default)]
 pub(crate) struct LostConnections(Mutex<BTreeSet<ConnectionName>>);
 

@@ -59,8 +59,9 @@ pub trait Meter: fmt::Debug + Send + Sync + 'static {
     /// Waits until the budget has enough memory for `need`, and reserves that memory.
     fn room(&self, need: Need) -> BoxFuture<'_, Room>;
 
-    /// Returns the factor for the wait before a subscription or member reconnects, at least 1. Thousands of them would
-    /// otherwise keep the program busy while the cluster is down.
+    /// Returns the factor, at least 1, by which a subscription or member lengthens its wait before it reconnects.
+    /// Without longer waits, the reconnects of thousands of readers would keep the program busy while the cluster is
+    /// down.
     fn backoff_factor(&self) -> u32;
 }
 

@@ -11,9 +11,11 @@ const MAX_CHECK_KEEPALIVES: u32 = 4;
 
 impl Inner {
     /// Waits until `node` lacks the newest records while another node has them. Returns the reason and the other node.
-    /// If the cluster has no majority, keeps waiting, because no node is better. Readers on shared connections also
-    /// share the results of the checks. The check reads only the reader's `key`, because the user may have no right to
-    /// read other keys.
+    /// If the cluster has no majority, keeps waiting, because no node can then confirm that it has the newest records.
+    ///
+    /// With `is_shared`, the reader is on a shared connection, and shares the results of the checks with other such
+    /// readers. If the reader has a `key`, the check reads only that key, because the user may have no right to read
+    /// other keys.
     pub(crate) async fn await_newer_node(
         &self,
         node: usize,

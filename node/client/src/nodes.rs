@@ -94,7 +94,8 @@ impl Nodes {
         nodes.iter().filter(|node| node.is_used()).count()
     }
 
-    /// Returns a number that changes while strong reads receive records.
+    /// Returns a wrapping count of the records that strong reads have received. Two different values show that strong
+    /// reads are making progress.
     pub(crate) fn strongly_read_records(&self) -> usize {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let counts = nodes.iter().map(|node| node.strong_reads.records.load(Relaxed));

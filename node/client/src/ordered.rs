@@ -262,9 +262,9 @@ impl Inner {
                     settled.done += 1;
                     settled.was_taken |= result.is_ok();
                     results[message.at] = Some(match (result, message.unknown) {
-                        // Report these errors as unknown. An earlier attempt may have stored the message before its id
-                        // expired or the user lost a right. That attempt may also still arrive later, when the
-                        // message's expectation is met.
+                        // An earlier attempt got no definite answer, so report these errors as unknown. That attempt
+                        // may have stored the message before the id expired or the user lost a right. It may also
+                        // arrive late, and be stored because the topic has the expected offset by then.
                         (
                             Err(
                                 PublishError::IdExpired { .. }

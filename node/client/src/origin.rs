@@ -56,8 +56,10 @@ impl Origin {
     }
 
     /// Compares a node's cluster id and its answer to `ORIGIN` with the remembered values, and remembers the new
-    /// values. Older nodes lack one or both. After a restart, also returns the start of the records that the reader
-    /// cannot have received.
+    /// values. Older nodes do not report one or both.
+    ///
+    /// Returns `None` if the reader's position is still valid. Otherwise returns the kind of restart, and the position
+    /// from which on all records are new to the reader.
     pub(crate) fn check(
         &mut self,
         cluster: Option<&ClusterId>,
@@ -66,8 +68,8 @@ impl Origin {
         let restart = match (&self.cluster, cluster) {
             (Some(old), Some(new)) if old != new => {
                 let (old, new) = (old.to_string(), new.to_string());
-                // Continue after the newest time seen. Records published in the new cluster are newer than that time,
-                // unless its clock is behind.
+                // Continue after the newest cluster time that the reader has seen, because records published in the new
+                // cluster are newer. If the new cluster's clock is behind that time, start at the beginning instead.
                 let seen_us = self
                     .seen_us
                     .filter(|us| line.is_none_or(|line| line.now_us > *us));
@@ -92,8 +94,9 @@ impl Origin {
     pub(crate) fn has_restarted(&self, line: OriginLine) -> bool {
         self.seen_index.is_some_and(|seen| match line.created_index {
             Some(created) => created > seen,
-            // Topics from log format 1 report that they were created at entry 0, although a node may have applied many
-            // entries before they existed.
+            // The node does not have the topic. That proves a deletion only if the node has applied the entry `seen`.
+            // `seen == 0` proves nothing: topics from log format 1 report that they were created at entry 0, even if
+            // they were created much later.
             None => seen > 0 && line.applied_index >= seen,
         })
     }

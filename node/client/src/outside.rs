@@ -30,9 +30,9 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
     /// [`crate::ClientOptions::connect_timeout`] passes.
     fn connect<'a>(&'a self, node: &'a NodeSpec) -> Connecting<'a>;
 
-    /// Like [`Self::connect`], for a subscription, a member or a pull. These can share a TCP connection if each gets a
-    /// channel of it. A shared connection must fail by itself when the node falls silent, because the client seldom
-    /// checks it.
+    /// Like [`Self::connect`], for a subscription, a member or a pull. An implementation may multiplex these readers
+    /// over one TCP connection, with a channel for each. It must then detect a silent node itself and fail the
+    /// channels, because the client seldom sends a `PING` on a shared connection.
     fn connect_reader<'a>(&'a self, node: &'a NodeSpec) -> ConnectingReader<'a> {
         Box::pin(async move {
             let (incoming, outgoing) = self.connect(node).await?;

@@ -60,10 +60,11 @@ impl Batchable for RemovalOf {
 }
 
 impl Client {
-    /// Makes all gateways close the sockets of an application's user, and refuse the tokens that were issued until now. Returns
-    /// that time in Unix milliseconds.
+    /// Makes all gateways close the sockets of an application's user, and refuse the user's tokens that were issued
+    /// until now. Returns the time of the removal in Unix milliseconds.
     ///
-    /// A token's `iat` has whole seconds. So the call waits for the next second, and a token that is signed after it is valid.
+    /// A token's `iat` (issue time) has only whole seconds. So the call waits until the next second has begun, and a
+    /// token that is signed after the call returns is valid.
     pub async fn remove_user(&self, user: &str) -> Result<i64, UserError> {
         let line = PeopleCommand::Remove(user.to_owned())
             .line()
@@ -156,8 +157,9 @@ pub struct NewsFeed {
 }
 
 impl NewsFeed {
-    /// Returns the next page, which is empty after a second without news. The feed begins at its first page, which is empty, too.
-    /// After an error, the next call goes on at the same position. Cancel safe.
+    /// Returns the next page of news, or an empty page after a second without news. The first call returns an empty
+    /// page, which only sets the position at which the feed begins. After an error, the next call continues at the same
+    /// position. Cancel safe.
     pub async fn next(&mut self) -> Result<NewsPage, ReadError> {
         let mut page = self.ask(self.position).await?;
         if self.position.is_some() && self.connection.cluster() != self.cluster.as_ref() {

@@ -379,8 +379,9 @@ impl Inner {
                 }
             }
             Outcome::Done(Err(error)) if error.lacks_queue() => Outcome::Done(Err(error)),
-            // Report the outcome as unknown. An earlier attempt may have stored the message before its id expired, or
-            // before the user lost a right. That attempt may also still arrive when the cause of a refusal is gone.
+            // An earlier attempt got no definite answer, so report the outcome as unknown. That attempt may have stored
+            // the message before the id expired or the user lost a right. It may also arrive late, and be stored
+            // because the cause of this refusal is gone by then.
             Outcome::Done(Err(
                 PublishError::IdExpired { .. }
                 | PublishError::Rejected(_)

@@ -82,7 +82,8 @@ impl Read {
         self
     }
 
-    /// Makes one page of [`ReadFrom::Last`] end below this offset, to page backwards. Gaps do not shorten the page.
+    /// Makes a read of [`ReadFrom::Last`] return the newest records below this offset, to page backwards. Applies to a
+    /// single page. Gaps between the offsets do not reduce the number of records in the page.
     #[must_use]
     pub fn before(mut self, offset: u64) -> Self {
         self.before = Some(offset);

@@ -110,8 +110,9 @@ impl ReadAll {
         }
     }
 
-    /// Returns the offset at which the next page starts. Before the first page of [`ReadFrom::Last`], this is the start for
-    /// a subscription that begins with the newest records.
+    /// Returns the offset at which the next page starts. Before the first page of a [`ReadFrom::Last`] read, this is
+    /// the offset of the first of the newest records. Subscribe from that offset to receive these records and all later
+    /// ones.
     pub async fn first_offset(&mut self) -> Result<u64, ReadError> {
         match (self.end, self.read.from) {
             (Some(_), ReadFrom::Offset(next)) => Ok(next),

@@ -83,7 +83,8 @@ impl Client {
         self.schedules_of(None).get(name).await
     }
 
-    /// Returns all schedules, sorted by name. A queue's schedule that shares its name is called `<queue>/<name>`.
+    /// Returns all schedules, sorted by name. If several schedules have the same name, a queue's schedule is listed as
+    /// `<queue>/<name>`.
     pub async fn schedules(&self) -> Result<Vec<ScheduleDetails>, ScheduleError> {
         self.schedules_of(None).list().await
     }

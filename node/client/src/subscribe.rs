@@ -186,8 +186,9 @@ pub enum SubscriptionEvent {
         /// For a topic, the first missed offset. For a pattern, the Lamport time before the gap. `None` if the
         /// subscription had no position yet, or after a [`Restart`].
         from: Option<u64>,
-        /// The position after the gap, where the subscription continues. A pattern first delivers the earlier records
-        /// that topics with settings have kept.
+        /// The position after the gap, where the subscription continues. A subscription to a pattern may still get
+        /// records from before this position first: topics with their own settings can keep records longer than the
+        /// cluster's retention.
         to: u64,
     },
     /// The connection was lost or could not be opened, or another node has newer records. The subscription reconnects by

@@ -56,13 +56,14 @@ pub enum TailEvent {
     Connected {
         node: Arc<str>,
         next_offset: u64,
-        /// The topic is known not to have been recreated up to this log entry.
+        /// The index of a log entry up to which the topic was certainly not deleted and created again.
         log_index: u64,
     },
     Record(Box<RecordDetails>),
     /// The connection was lost for this reason. The tail reconnects by itself.
     Disconnected(Arc<str>),
-    /// The last event. `None` means that the node refused the tail; an ordinary subscription would report the reason.
+    /// The tail has ended, and no event follows. The value is the restart that ended it, or `None` if the node refused
+    /// the tail. To learn the reason for a refusal, use an ordinary subscription.
     Ended(Option<Restart>),
 }
 

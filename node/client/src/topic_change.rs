@@ -206,8 +206,8 @@ impl Inner {
             Some(Reply::Refused { .. }) => TopicError::Rejected(explained(line)),
             _ => return self.judge_failure(line),
         };
-        // If an earlier attempt may have taken effect, report the outcome as unknown. That attempt may still arrive
-        // when the cause of the refusal is gone.
+        // If an earlier attempt got no definite answer, report the outcome as unknown. That attempt may arrive late,
+        // and take effect because the cause of this refusal is gone by then.
         Outcome::Done(Err(if may_be_made {
             TopicError::Unknown(error.to_string())
         } else {

@@ -95,8 +95,8 @@ pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Whether a replacement creates its temporary file or uses the reserved one.
 #[derive(Clone, Copy)]
 pub enum Temporary {
-    /// Create a new temporary file. Delete an old one instead of overwriting it: after a power failure, it may be the
-    /// same file as the current one.
+    /// Create a new temporary file. If an old temporary file exists, delete it instead of overwriting it: after a power
+    /// failure during a rename, its name and the real name may refer to the same file.
     Anew,
     /// Overwrite the temporary file that [`AtomicFiles::reserve_space`] created. Keep it after an error, so that its
     /// disk space stays reserved.

@@ -182,7 +182,8 @@ pub struct Reader<R> {
     pub log_format: u32,
     /// The position of the last entry that was read, or of the retention cut.
     pub last: Option<LogId>,
-    /// A restore needs the entries up to this one, because they have the copies of the snapshot's records.
+    /// The index of the last log entry that a restore cannot do without. The entries up to it contain the copies of the
+    /// records that the snapshot refers to.
     pub needed_index: u64,
 }
 

@@ -155,7 +155,7 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
 }
 
 /// Changes the owner of all files in a node's folder to the service's user, after root has written there. The service's
-/// user is taken to be the folder's owner, or else the data root's owner.
+/// user is taken to be the folder's owner or, if root owns the folder, the data root's owner.
 pub fn give_to_owner(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, lchown};
     fn give(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {

@@ -23,7 +23,8 @@ use crate::{
 
 pub const ORIGIN_FILE: &str = "origin.json";
 
-/// The record of where a data folder was last used. A copy that runs beside its original keeps the original's record.
+/// Where a data folder was last used. If a copy runs with other addresses while the original still exists, the copy
+/// keeps the original's values, so that each later start recognises it as a copy again.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Origin {
     folder: PathBuf,
@@ -31,9 +32,11 @@ struct Origin {
     addresses: BTreeMap<String, String>,
 }
 
-/// Fails if `folder` is a copy, and `config` changes some addresses of the original but not all.
+/// Fails if `folder` is a copy, and `config` changes some of the original's addresses but not all. Through an unchanged
+/// address, the copy would connect to a node of the original cluster.
 ///
-/// A copy with unchanged addresses may start. It takes the place of the original, because both need the same ports.
+/// A copy may start if all addresses are unchanged. It then replaces the original, which needs the same ports and so
+/// cannot run at the same time.
 pub fn check(folder: &Path, identity: &Identity, config: &ClusterConfig) -> anyhow::Result<()> {
     let path = folder.join(ORIGIN_FILE);
     let nodes = config.nodes.iter();

@@ -24,8 +24,9 @@ pub fn rewrite_if_damaged(files: &dyn AtomicFiles, path: &Path, bytes: &[u8]) ->
     files.replace(path, bytes).map(|()| true)
 }
 
-/// Parses a file with a CRC-32C, and corrects one flipped bit. In such small files, the checksum distinguishes one flipped
-/// bit from two or three. If no single bit explains the damage, returns the error for the unchanged file.
+/// Parses a file with a CRC-32C. If that fails, flips each bit in turn until `parse` succeeds. In such small files, the
+/// checksum is strong enough that two or three flipped bits cannot be mistaken for one. If no single flip helps,
+/// returns the error for the unchanged file.
 pub fn parse_correcting<T, E>(bytes: &[u8], parse: impl Fn(&[u8]) -> Result<T, E>) -> Result<T, E> {
     parse(bytes).or_else(|error| {
         let mut tried = bytes.to_vec();

@@ -184,7 +184,7 @@ fn lock_folders(
             locked.extend(LockedFolder::open(data_root, &node.id, now_us)?);
         }
     }
-    // Check again, because a node may have run before its folder was locked.
+    // Check again, because a node may have run and written data between the first check and the locking of its folder.
     check()?;
     Ok(locked)
 }

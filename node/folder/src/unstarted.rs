@@ -1,10 +1,11 @@
-//! Keeps a node from starting empty beside a restored backup.
+//! Keeps a node from starting without data while its data root has a restored backup for another node.
 //!
-//! `wiber restore` cannot know whose volume an empty data root is, so it may write the folder of n1 on the volume
-//! of n2. All nodes would then start without data, and found an empty cluster.
+//! `wiber restore` cannot know which node an empty data root belongs to. So it may write the folder of n1 on the volume
+//! of n2. All nodes would then start without data, and form an empty cluster.
 //!
-//! So n2 answers nobody until n1 runs, and no cluster can form. If n1 then has no data, it has another data root, and n2 takes
-//! the backup. If n1 has older data, only the operator knows which data is wanted.
+//! To prevent this, n2 answers nobody until n1 runs, so no cluster can form. If n1 then runs without data, it must be
+//! using another data root, and n2 takes over the backup. If n1 runs with older data, only the operator knows which
+//! data is wanted.
 
 use std::{
     fs,
@@ -187,8 +188,8 @@ impl Unstarted {
         }))
     }
 
-    /// Hands the restored folder to the node `own`. Only the identity file contains the node's name, because the new
-    /// cluster's first entry is not written until the first start.
+    /// Hands the restored folder to the node `own`. The node's name needs to change only in the identity file: the log
+    /// does not contain the name yet, because the new cluster's first entry is written at the first start.
     fn give_to(
         &self,
         own: &NodeSpec,

@@ -200,8 +200,8 @@ impl Census {
     /// Returns a member in `line` that is not among the census's addresses. Such a member shows that the addresses were
     /// meant for another cluster.
     fn stranger_in<'a>(&self, line: &'a NodesLine) -> Option<&'a NodeSpec> {
-        // Return `None` if no member has one of the addresses. That is normal behind forwarded ports or other host
-        // names, so the member list proves nothing.
+        // Return `None` if none of the members is among the census's addresses. That is normal if the client uses
+        // forwarded ports or other host names, so the member list then proves nothing.
         let mut members = line.nodes.iter();
         let (member, voter) = members.find_map(|member| Some((member, self.address(member)?)))?;
         let has_names = member.id == voter.id;

@@ -25,7 +25,8 @@ use crate::{
 
 /// The size of the header before the payload, in bytes.
 pub const HEADER_BYTES: usize = 40;
-/// Maximum size of an entry's payload, in bytes. A batch is closed at 1 MiB, and its last submission has at most 13 MiB.
+/// Maximum size of an entry's payload, in bytes. No batch reaches it: a batch is closed once it has 1 MiB, and the
+/// submission that crosses this mark adds at most 13 MiB.
 pub const MAX_PAYLOAD_BYTES: usize = 16 << 20;
 const VERSION: u8 = 1;
 const FLAG_TRACED: u8 = 1;

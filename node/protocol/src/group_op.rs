@@ -159,8 +159,8 @@ impl GroupOp {
     }
 }
 
-/// The suffix of the name under which a NATS consumer is listed as a group. No real group has such a name, because of the
-/// space.
+/// The suffix of the name under which a NATS consumer is listed as a group. No real group has such a name, because
+/// group names cannot contain a space.
 const NATS_SUFFIX: &str = " (NATS)";
 
 /// Returns the name under which a NATS consumer is listed as a group.

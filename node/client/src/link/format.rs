@@ -20,7 +20,8 @@ pub(crate) enum JobVerbs {
     Unused,
     /// The request has a fallback: after a refusal, the caller sends older commands instead.
     Preferred,
-    /// The request has no fallback. The user sees a refusal, so the refusal must not be based on a cached format.
+    /// The request has no fallback, so a refusal reaches the user. The connection therefore asks the node again,
+    /// instead of refusing because of a cached older format.
     Required,
 }
 

@@ -142,8 +142,8 @@ impl Publish {
         }
     }
 
-    /// Turns a job into a message with the headers that a node would add, so that a retry after the switch to log format 5
-    /// has the same content.
+    /// Turns a job into a plain message, for a cluster below log format 5. Adds the headers that a node of format 5
+    /// would add. If the cluster switches to format 5 between two attempts, both attempts then have the same content.
     pub(crate) fn make_plain(&mut self) {
         let Some(job) = self.job.take() else { return };
         self.headers

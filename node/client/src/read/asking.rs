@@ -67,8 +67,8 @@ impl Inner {
         // Retries end at this time, because an election is normally over by then.
         let again_until = until.min(Instant::now() + self.options.attempt_timeout);
         let mut backoff = self.backoff();
-        // The errors of the previous round. The caller gets them after a timeout, because the last round may have been
-        // cut short.
+        // The errors of the previous round. After a timeout, the caller gets these errors instead of the last round's,
+        // because the timeout may have cut the last round short.
         let mut failed = None;
         loop {
             let judge = |mut answer: Answer| {

@@ -13,8 +13,8 @@ use crate::{DetailedPage, Inner, Meter, Need, Room};
 const SMALL_PAGE_BYTES: usize = 1 << 20;
 /// The longest wait for a memory reservation. The gateway may need 8 s to reclaim memory from clients that do not read.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
-/// A strong read releases its reserved memory, or stops waiting for memory, when no strong read has received a record for
-/// this long.
+/// If no strong read receives a record for this long, the cluster may have no majority. A strong read then releases its
+/// reserved memory, or stops waiting for memory.
 const MAJORITY_PATIENCE: Duration = Duration::from_millis(200);
 const NO_ROOM: &str = "other reads and slow clients use up the memory for pages; try again later";
 
@@ -58,8 +58,9 @@ impl Inner {
         }
     }
 
-    /// Most pages are far below their size limit. So a read first reserves memory for a small page, and for a large page
-    /// only if the small one was not enough.
+    /// Reserves memory for a page, and reads the page. If memory for a large page is not available at once, first tries
+    /// a small page, because most pages are far below their size limit. Waits for the large reservation only if the
+    /// small page was not enough.
     async fn read_in_room(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
         if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
             let _room = await_room(meter, Need::Page).await?;

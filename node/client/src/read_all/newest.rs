@@ -1,5 +1,6 @@
-//! Finds the start of the newest records of a topic. Without gaps this is a subtraction. With gaps, a node counts only
-//! as many records as fit into a page, so the client counts the older ones.
+//! Finds the offset at which the newest N records of a topic start. If the offsets have no gaps, that is the newest
+//! offset minus N, plus 1. With gaps, the records must be counted. A node counts back only as many records as fit into
+//! one page, so the client reads and counts the older ones itself.
 
 use std::{collections::VecDeque, ops::Range};
 

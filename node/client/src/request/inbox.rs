@@ -121,7 +121,7 @@ impl Dispatch {
         let mut subscription = self.subscribe(SubscribeStart::New);
         // The latest connection error of each node. Errors are collected only until the first connection succeeds.
         let mut lost = BTreeMap::new();
-        // The offset at which the subscription continued after a reconnect. It is set until the client has checked
+        // After a reconnect, the offset at which the subscription continued. `None` again once the client has checked
         // whether the topic was replaced by a new one.
         let mut unverified = None;
         loop {

@@ -202,8 +202,9 @@ impl SubscriptionTask {
         Ok(())
     }
 
-    /// Accepts the table's end offset from a node. The end must not move back: the previous node left out the records that
-    /// were replaced up to the end that it reported, so an earlier end would lose keys.
+    /// Accepts the table's end offset from a node. Fails if the end is lower than the one that a previous node
+    /// reported. That node left out each value that a newer record up to its end replaces. With a lower end, the table
+    /// would count as complete before those newer records arrive, so their keys would be missing.
     fn end_table_at(&mut self, end: u64) -> Result<(), ConnectionError> {
         match self.table_end {
             Some(known) if end < known => Err(ConnectionError::Unexpected(format!(
@@ -245,7 +246,8 @@ impl SubscriptionTask {
         let key = keys.as_ref().map(Keys::as_str);
         let mut wire = Box::pin(self.connect(&client, &node)).await?;
         let (mut connected, is_shared) = (false, wire.is_shared);
-        // The Lamport times between which retention deleted records of a pattern, until the node has answered `--kept`.
+        // For a pattern: the Lamport times between which retention deleted records. Set only while the answer to the
+        // `SUBSCRIBE` with `--kept` is outstanding.
         let mut deleted: Option<(u64, u64)> = None;
         loop {
             let next = async {

@@ -64,8 +64,8 @@ pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Que
     }
 }
 
-/// Makes an up-to-date node the preferred one. A node that is cut off accepts subscriptions, too, so it must be asked
-/// only if no node has a majority.
+/// Makes a node that confirms a strong read the preferred one. A node that is cut off from the majority also accepts
+/// subscriptions, but would report outdated end offsets. So such a node must be used only if no node can confirm.
 async fn prefer_current_node(client: &Inner, topic: &str) {
     let confirm =
         |node: usize| Box::pin(async move { client.has_newest(node, topic, None).await.map(|()| node) });
@@ -91,7 +91,8 @@ async fn ask_in_turn(
         if ask(&mut wire, open).await.is_ok() {
             return Ok((node, wire));
         }
-        // This node is tried again on a new connection after the other nodes. Any error is recorded then.
+        // The kept connection failed, so ignore its error and go on with the next node. The loop below tries this node
+        // last, on a new connection, and records any error then.
         node = client.after(node);
     }
     for _ in 0..client.nodes.count() {
@@ -148,8 +149,8 @@ async fn ask(wire: &mut Wire, open: &mut Open) -> Result<(), ConnectionError> {
 fn end_of(cluster: Arc<str>, origin: String, read: String) -> Result<TopicEnd, EndError> {
     let origin = OriginLine::parse(&origin).ok_or(EndError::Refused(origin))?;
     let (log_start_offset, next_offset) = match Reply::parse(&read) {
-        // If `ORIGIN` found no topic, treat the topic as empty, because it may have been created between the two
-        // answers.
+        // `ORIGIN` found no topic, so report it as empty even if the read found records. The topic may have been
+        // created between the two answers, and its offsets must not be combined with the older origin.
         Some(Reply::ReadEnd { .. }) if origin.created_index.is_none() => (1, 1),
         Some(Reply::ReadEnd {
             high_watermark,

@@ -85,8 +85,8 @@ impl From<ConnectionError> for Lost {
 async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
     let (mut positions, mut backoff) = (Positions::default(), client.backoff());
     let (mut node, mut reminded_at) = (first_node, Instant::now());
-    // The first node was chosen only to spread the load. If it is down, no connection has been lost yet, so the tails get no
-    // event.
+    // At the start, try the other nodes before reporting a failed connect to the tails. The first node was chosen only
+    // to spread the load, and the tails have not lost a connection yet.
     let mut untold_attempts = client.nodes.count().saturating_sub(1);
     loop {
         let (began, target) = (Instant::now(), client.nodes.get(node));
@@ -112,8 +112,8 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
         if began.elapsed() >= client.options.keepalive {
             backoff.reset();
         }
-        // After a lasting connection to another node, go back to the trunk's first node. Otherwise a rolling restart
-        // would gather all trunks at one node.
+        // If the connection that ended was to another node and lasted a while, go back to the trunk's first node. If
+        // trunks always moved on to the next node, a rolling restart would gather them all at one node.
         let is_away = node != first_node && began.elapsed() >= client.options.attempt_timeout * 3;
         node = better.unwrap_or_else(|| {
             client

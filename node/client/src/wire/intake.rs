@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use super::READ_CHUNK_BYTES;
 use crate::meter::{HeldMemory, Holding, Meter, Need, Room};
 
-/// The size of a read between two lines. The buffer for it is not counted.
+/// How many bytes to read while no line has partly arrived. The buffer for this read does not count towards the meter.
 const IDLE_READ_BYTES: usize = 1 << 10;
 /// While memory is scarce, a line of at least this size needs a reservation.
 const SMALL_BYTES: usize = 4 << 10;
@@ -44,7 +44,8 @@ impl InputMeter {
         }
     }
 
-    /// Returns the meter if it may make the next line wait.
+    /// Returns the meter if the connection must ask it before taking the next line from `buffer`. Returns `None` if
+    /// `buffer` is empty, the line has a reservation, or it is part of a multi-line answer.
     pub(super) fn pacing(&self, buffer: &BytesMut) -> Option<Arc<dyn Meter>> {
         (!buffer.is_empty() && self.room.is_none() && self.answer.is_none()).then(|| self.meter.clone())
     }

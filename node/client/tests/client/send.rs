@@ -45,8 +45,8 @@ async fn a_body_follows_its_line_and_each_rejection_is_an_error_of_its_own() {
     tokio::join!(script, calls);
 }
 
-/// The first attempt got no answer, so its message may still be stored. The client tries again until the topic has
-/// passed the expected offset.
+/// The first attempt got no answer, so its message may still be stored once the topic reaches the expected offset. The
+/// client therefore retries after a mismatch, unless the topic is already past that offset.
 #[tokio::test]
 async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_beyond_the_expected_offset() {
     let node = FakeNode::start("n1").await;
@@ -80,7 +80,8 @@ async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_bey
     tokio::join!(script, calls);
 }
 
-/// Behind a forwarded port, the addresses that a node names can belong to a cluster on the client's machine.
+/// A client that reaches a node through a forwarded port learns the members' addresses from that node. On the client's
+/// machine, such an address (`127.0.0.1:…`) can lead to another cluster.
 #[tokio::test]
 async fn a_learned_address_of_another_cluster_is_not_used() {
     let (given, stranger) = (FakeNode::start("n1").await, FakeNode::start("n2").await);

@@ -93,7 +93,7 @@ impl FakeNode {
             .expect("a connection")
     }
 
-    /// Returns whether the client has sent no command on a connection that the test has not accepted.
+    /// Returns true unless a connection with a command is waiting for the test to accept it.
     pub(crate) async fn is_unused(&self) -> bool {
         self.connections.lock().await.is_empty()
     }

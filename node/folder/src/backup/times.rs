@@ -27,8 +27,9 @@ impl Times {
     /// The placeholder time for a backup that is expected but does not exist. Older nodes read it as a very old backup.
     pub const MISSING: Option<i64> = Some(i64::MIN);
 
-    /// Records in the restored `folder` that backups of `kind` are expected, where `kind` is the kind of the restored
-    /// backup. If the old folder `replaced` expected a continuous backup, records that kind instead.
+    /// Notes in the restored `folder` which kind of backup the new cluster expects. That is `kind`, the kind of the
+    /// restored backup, unless the old folder `replaced` expected a continuous backup. In that case, the new cluster
+    /// expects a continuous backup, too.
     pub(crate) fn expect_backup(folder: &Path, kind: Kind, replaced: &Path) -> io::Result<()> {
         // Ignore read errors, because the replaced folder may be missing or damaged.
         let old = fs::read(replaced.join(Self::FILE)).unwrap_or_default();

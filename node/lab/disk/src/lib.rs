@@ -328,7 +328,8 @@ impl Inner {
                 let end = position + bytes.len();
                 (end, end.min(len).saturating_sub(*position))
             }
-            // Shortening a file overwrites the rest of its last block.
+            // Count shortening as an overwrite, because a real file system overwrites the rest of the file's last
+            // block. On a copy-on-write disk, that needs free space.
             Change::SetLen(new_len) => (*new_len, usize::from(*new_len < len)),
         };
         let growth = end.saturating_sub(len.max(content.reserved)) as u64;

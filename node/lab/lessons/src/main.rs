@@ -137,7 +137,8 @@ fn replay(bytes: Vec<u8>) -> Result<Lesson> {
     let mut cursor = Cursor::default();
     for caption in &mut lesson.captions {
         let frame = cursor.seek(&recording, std::mem::take(&mut caption.frame))?;
-        // No logger runs here, so this also shows that the gateway's events do not depend on its log level.
+        // Check that the frame has the gateway's own events. No logger runs here, so this also shows that these events
+        // do not depend on the gateway's log level.
         let mut events = frame.view.cluster_events.iter();
         ensure!(
             events.any(|event| event.text.contains("was started")),

@@ -57,8 +57,8 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Forms a cluster. The oracle does not watch the logs, because it would end a broken run before the client sees the
-    /// harm.
+    /// Forms a cluster. The oracle does not watch the logs. In a run with a deliberate bug, it would fail the
+    /// simulation before the client could observe the broken guarantee.
     pub(crate) async fn new(world: &World, size: u16) -> Result<Self> {
         let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
         cluster.heal();

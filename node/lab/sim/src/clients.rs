@@ -141,8 +141,8 @@ impl Clients {
         self.cluster.look();
         let most = behind();
         self.cluster.world.count(Count::Lag);
-        // After the node's process has ended, `most` may be too low, because the oracle may have missed its last
-        // records.
+        // Compare with `most` only if the process that the client connected to still runs. Once that process has ended,
+        // the oracle may have missed its last records, so `most` may be too low.
         let lives = match (&wire.process, self.cluster.hosts[wire.host].process()) {
             (Some(then), Some(now)) => Arc::ptr_eq(then, &now),
             _ => false,

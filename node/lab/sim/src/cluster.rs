@@ -23,8 +23,8 @@ use crate::{
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// The oracle checks the nodes' measurements of each other's clocks once in this many regular checks.
 const STATUS_LOOKS: u64 = 20;
-/// Maximum error of cluster time while all clocks are right, in microseconds. The nodes set cluster time if its error is
-/// larger than a second. The rest is the error of their measurements.
+/// Maximum error of cluster time while all clocks are right, in microseconds. The nodes correct cluster time once its
+/// error exceeds a second. The other 100 ms allow for the error of their measurements.
 const MAX_ERROR_US: i64 = 1_100_000;
 
 #[derive(Clone)]
@@ -189,7 +189,8 @@ impl Cluster {
         self.cluster_time_errors_us().count() == self.hosts.len()
     }
 
-    /// Returns whether a synchronised node has a cluster time that must be set back once the clocks are right.
+    /// Returns whether the cluster time of a synchronised node is ahead of the true time by more than `MAX_ERROR_US`.
+    /// The nodes must set such a time back once the wall clocks are right.
     pub fn is_ahead(&self) -> bool {
         self.cluster_time_errors_us()
             .any(|error_us| error_us > MAX_ERROR_US)

@@ -199,7 +199,8 @@ pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
     }
 }
 
-/// Restarts a blank node with an updated `cluster.yaml` if it finds no cluster, because the others may have moved.
+/// Restarts each node that has no log and finds no cluster, with an updated `cluster.yaml`. The other nodes may have
+/// moved to ports that its old file does not list.
 pub(crate) async fn update_blank_nodes(cluster: Cluster) {
     let is_blank = |host: &&Arc<Host>| {
         let has_log = || {

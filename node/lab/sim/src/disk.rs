@@ -106,8 +106,9 @@ impl Disk for SimDisk {
     }
 }
 
-/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for summaries, locators, the
-/// small files beside the log and their folder, because the node replaces them as a whole, and can do so again later.
+/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for summaries,
+/// locators, the small files beside the log (`lamport`, `peers`, `identity`), and the data folder that contains them.
+/// The node replaces these files as a whole, so it can repeat a failed write later.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
     let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());

@@ -197,8 +197,8 @@ impl Faults {
         self.count(Count::HungDisk);
         host.disk_hangs.store(true, Relaxed);
         let lasts = self.dice.pause(10, self.dice.pick(&[2_000, 15_000]));
-        // Stop waiting once the disk is healed at the end of all faults. Otherwise this task could later heal a hang
-        // that another scenario injects.
+        // Stop waiting early if the end of the fault phase has already healed the disk. If this task slept on, the line
+        // after the wait could end a hang that a later scenario injects.
         drop(timeout(lasts, until(|| !host.disk_hangs.load(Relaxed))).await);
         host.disk_hangs.store(false, Relaxed);
     }

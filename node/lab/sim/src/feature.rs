@@ -56,7 +56,8 @@ impl Feature {
     }
 }
 
-/// Returns the pairs of one seed. A full disk and a cancellation come last, because no other feature could begin after them.
+/// Returns the pairs of one seed. Within a pair, a full disk or a cancellation is never swapped into first place,
+/// because no other feature could begin after it.
 pub(crate) fn pairs_of(seed: u64) -> Vec<Pair> {
     let (dice, all) = (Dice::new(seed, "pairs", 0), Feature::ALL);
     let table = (0..all.len()).flat_map(|second| (0..second).map(move |first| [all[first], all[second]]));

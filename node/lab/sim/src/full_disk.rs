@@ -116,7 +116,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     world.count(Count::RecoversFromFullDisks);
 }
 
-/// Checks that a leader that cannot save a new term does not claim to lead beside its successor.
+/// Checks that an old leader whose full disk cannot store the new term stops claiming to lead once it has a successor.
 pub async fn check_former_leader(cluster: &Cluster) {
     let is_settled = || {
         let claims = |host: &Arc<Host>| {

@@ -38,8 +38,8 @@ use crate::{
 const QUEUE: &str = "jobs";
 /// The topic of a publisher that takes all the space that the queue frees.
 const NEIGHBOUR: &str = "logs";
-/// A topic that is never deleted. It is so large that the usual rules of cleaning would never copy it just to reclaim what
-/// the workers write.
+/// A large topic that is never deleted. To reclaim the space that the workers use, log cleaning must copy this topic.
+/// Its usual rules would never copy so much data for so little gain.
 const ARCHIVE: &str = "archive";
 const ARCHIVE_RECORDS: usize = 2_000;
 const ARCHIVE_RECORD_BYTES: usize = 4_000;
@@ -67,8 +67,8 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let format = dice.pick(&[4, newer]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
-        // Set the reserve explicitly: a group's history is as large as on a real node, despite the small simulated
-        // disks, and must fit into the reserve.
+        // Set the reserve explicitly, because a group's history must fit into it. The simulated disks are small, but
+        // that history is as large as on a real node.
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster
@@ -116,7 +116,7 @@ struct Scenario<'a> {
     has_archive: bool,
     /// Whether some jobs are delayed until the disks are full.
     delays: bool,
-    /// Whether jobs come by `ENQUEUE`, so that their results are in their records.
+    /// Whether jobs are sent with `ENQUEUE`, so that their results are stored with the jobs' details.
     enqueues: bool,
     /// The number of stored jobs.
     jobs: Cell<u64>,
@@ -198,8 +198,8 @@ impl Scenario<'_> {
         if self.has_archive {
             self.delete(ARCHIVE).await;
         }
-        // Results that are larger than their jobs may fill the disks by themselves. From log format 5 on, they are deleted
-        // early.
+        // Before log format 5, delete the results topic, because results that are larger than their jobs may fill the
+        // disks by themselves. From format 5 on, the cluster deletes such results early.
         if self.results == Results::Large && !has_records(self.cluster) {
             self.delete(&format!("results.{QUEUE}")).await;
         }
@@ -222,7 +222,7 @@ impl Scenario<'_> {
         changes.keep_done_ms = dice.pick(&[None, None, Some(0), Some(3_000)]);
         let group = &mut changes.group;
         // Allow practically unlimited deliveries, so that a job becomes dead only when its worker rejects it. The
-        // operator then need not check often.
+        // simulated operator then need not look for dead jobs often.
         (group.ack_timeout_ms, group.max_deliveries) = (Some(2_000), Some(1_000_000));
         group.backoff_ms = Some(vec![dice.pick(&[0, 300, 1_500])]);
         if dice.permille(500) {

@@ -256,8 +256,8 @@ impl Host {
     fn cluster_clock(&self, process: &SimProcess) -> Arc<ClusterClock> {
         let own = ClockIdentity {
             name: self.name.clone(),
-            // Give all nodes the same machine id, so that they can compare their measurements with the actual offset of
-            // their clocks.
+            // Give all nodes the same machine id. Nodes on one machine know the actual offset between their clocks, and
+            // can compare their measurements with it.
             machine: 1,
             run: process.random_u64(),
         };
@@ -469,7 +469,7 @@ fn clock(world: &World, index: usize) -> SimClock {
     SimClock::new(world.clone(), within(300_000), within(100_000))
 }
 
-/// Returns an empty disk for the host at `index`. Every other host has a file system with direct writes.
+/// Returns an empty disk for the host at `index`. Hosts with an even index get a file system with direct writes.
 fn blank_disk(index: usize) -> MemoryDisk {
     let disk = MemoryDisk::new();
     disk.offer_direct_writes(index.is_multiple_of(2));

@@ -73,7 +73,7 @@ async fn request(cluster: &Cluster, action: Action, id: &str, until: Option<Inst
         again: false,
     };
     loop {
-        // Look for a new leader now and then, because an old one may wait for ever.
+        // Give each request a deadline and then look for the leader again, because a deposed leader may never answer.
         let deadline = until.unwrap_or_else(|| Instant::now() + REMOVING);
         if let Some(answer) = ask_leader(cluster, &request, deadline).await {
             say!(cluster.world, "members", "{action:?} {id}: {answer:?}");

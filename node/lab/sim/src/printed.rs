@@ -23,8 +23,9 @@ struct Printed(World);
 
 /// Writes this thread's log messages into the trace until the guard is dropped.
 pub(crate) fn install(world: &World) -> DefaultGuard {
-    // While only one subscriber exists, `tracing` lets the first thread that reaches a log message decide for all threads.
-    // A thread without a trace would turn that message off. A second, silent subscriber prevents this.
+    // Register a second, silent subscriber. While only one subscriber exists, `tracing` lets the first thread that
+    // reaches a log statement decide for all threads whether the statement is enabled. A thread without a trace would
+    // disable it for all.
     static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
     SECOND.get_or_init(|| {
         Registry::default()

@@ -185,8 +185,8 @@ impl Restorer<'_> {
                 return Err(format!("an abandoned restore goes on as {standing:?}"));
             }
         }
-        // While the disks are full, check only a majority of the nodes, because only a majority spends its disk reserve
-        // on a deletion.
+        // While the disks are full, check only a majority of the nodes. Only a majority uses its disk reserve to store
+        // the deletion, so the other nodes may not have applied it yet.
         let nodes = self.cluster.hosts.len();
         if ending == RestoreEnd::FullDisks {
             self.oracle.check_nothing_is_left(nodes / 2 + 1).await?;
@@ -259,7 +259,8 @@ impl Restorer<'_> {
                 cluster.heal();
             }
             _ => {
-                // Cut the log first, so that the node gets the unfinished restore from a snapshot.
+                // Make all nodes delete the start of their logs first. The node whose disk is wiped below then has to
+                // get the unfinished restore from a snapshot.
                 let end = leader.replica().map(|replica| replica.applied_index());
                 let is_cut =
                     |host: &Arc<Host>| host.replica().and_then(|of| Some(of.log().purged()?.1)) >= end;

@@ -144,8 +144,8 @@ impl Settings {
         // Keep the faults well apart: a parent job needs many commits, so the cluster must be available for a good part
         // of the time.
         settings.fault_pause_ms = settings.fault_pause_ms.max(600);
-        // Add `seed / 3` because `step_faults` also chooses by the seed's remainder, and each of its choices must occur
-        // with each choice of log formats.
+        // Add `seed / 3`, because both `step_faults` and `choose_formats` choose by the remainder modulo 3. With the
+        // plain seed, each choice of `step_faults` would always get the same log formats.
         settings.choose_formats(seed + seed / 3);
         settings
     }
@@ -154,12 +154,14 @@ impl Settings {
     pub(crate) fn with_pairs(seed: u64) -> Self {
         let mut settings = Self::with_steps(seed);
         (settings.steps, settings.pairs) = (Some(Sweeps::Usual), feature::pairs_of(seed));
-        // Offset the seed so that three consecutive seeds with the same pairs cover all three choices of log formats.
+        // The same pairs come up every `SEEDS_FOR_ALL_PAIRS` seeds. Add the number of the round, so that they get each
+        // of the three choices of log formats in three consecutive rounds.
         settings.choose_formats(seed + seed / feature::SEEDS_FOR_ALL_PAIRS);
         settings
     }
 
-    /// Lets the log have the newest format, switch to it from format 5 during the faults, or stay in format 5.
+    /// Chooses one of three cases by `turn`: the log begins in the newest format, switches from format 5 to the newest
+    /// during the faults, or stays in format 5.
     fn choose_formats(&mut self, turn: u64) {
         (self.first_log_format, self.switches_after) = match turn % 3 {
             0 => (NEWEST_LOG_FORMAT, None),
@@ -172,7 +174,8 @@ impl Settings {
         self.first_log_format == NEWEST_LOG_FORMAT || self.switches_after.is_some()
     }
 
-    /// Returns the settings of a simulation with `--restore-queue`. With tiny sweeps, a small queue takes many entries.
+    /// Returns the settings of a simulation with `--restore-queue`. With tiny sweeps, deleting even a small queue takes
+    /// many log entries.
     pub(crate) fn with_restores(seed: u64) -> Self {
         let mut settings = Self::without_nats(seed);
         settings.use_steps(if seed % 4 == 3 {

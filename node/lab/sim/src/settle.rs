@@ -48,7 +48,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
             cluster.look();
             world.oracle().open_job().or_else(|| world.oracle().leftover())
         };
-        // A rate or a limit slows the jobs down, so the check fails only if they make no progress.
+        // Wait as long as the number of open jobs falls between two timeouts, because a rate or a limit can slow the
+        // jobs down. Fail only if they make no progress.
         let mut open = usize::MAX;
         while timeout(CONVERGENCE, until(|| debt().is_none())).await.is_err() {
             if std::mem::replace(&mut open, world.oracle().open_job_count()) <= open {

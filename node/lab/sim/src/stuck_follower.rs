@@ -1,5 +1,6 @@
 //! Checks a follower that cannot write, in a cluster without other faults. Its disk is full, or the others cannot
-//! connect to it. It still reaches the leader, so it can take messages that it cannot deliver.
+//! connect to it. It still reaches the leader, so the leader can grant it deliveries of messages that it then cannot
+//! deliver.
 //!
 //! - The follower disconnects its NATS clients, and accepts them again when it has caught up.
 //! - It starts no subscription to new records, because it would deliver old records that it still lacks as if they were
@@ -123,7 +124,8 @@ async fn keep_full(host: &Host) -> ! {
     }
 }
 
-/// Cuts the follower off at the worst moment: it has just applied a message, and is about to request it.
+/// Cuts the follower off at the worst moment: it has just applied a new message, and is about to ask the leader for
+/// that message's delivery.
 async fn cut_off(cluster: &Cluster, host: &Host) {
     let end = || Some(host.replica()?.state().topics.high_watermark(STREAM));
     let (before, began) = (end(), Instant::now());

@@ -244,8 +244,8 @@ impl Cluster {
 
     fn kill_all(&mut self) {
         for pid in self.pids() {
-            // Ignore the error: the call fails only if the guard's shell has ended, and then that shell can no longer
-            // kill a wrong process.
+            // Ignore the error. The call fails only if the guard's shell has ended, and then there is no risk that the
+            // shell later kills another process with this id.
             drop(self.guard.forget(pid));
         }
         self.launcher.kill_all();

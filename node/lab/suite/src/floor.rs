@@ -85,7 +85,8 @@ fn flushes(folder: &Path) -> anyhow::Result<Latencies> {
     Ok(latencies)
 }
 
-/// Returns the median time of the slowest flush in a round, in microseconds. Like a node, each writer overwrites zeros.
+/// Lets one writer for each node flush at the same time, in many rounds. Returns the median, over the rounds, of each
+/// round's slowest flush, in microseconds. Like a node, each writer overwrites zeros that it has written in advance.
 fn shared_flushes(folder: &Path) -> anyhow::Result<f64> {
     const SHARED_FLUSHES: usize = 4 * FLUSHES;
     let paths: Vec<_> = (0..NODES)

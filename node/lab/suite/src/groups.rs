@@ -66,7 +66,8 @@ fn memory_bytes(bench: &Bench<'_>) -> f64 {
         .unwrap_or(0) as f64
 }
 
-/// Compares order by key with a group of the row `groups`, three times in turn.
+/// Compares the speed of a group with order by key and a group without order, as in the row `groups`. The two alternate
+/// for three rounds.
 fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (few, many) = (bench.plan.latency_messages, 100 * bench.plan.latency_messages);
     // The keys are spread like random ones, so some records meet a locked key.
@@ -97,7 +98,8 @@ fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Compares groups with and without lanes on one topic, five times in turn. The sorting of the backlog is timed apart.
+/// Compares groups with and without lanes on one topic. The two alternate for five rounds. The time to sort the backlog
+/// into lanes is measured separately.
 fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     for (lanes, least) in [(10_000, 80.0), (100_000, 60.0)] {
         let (topic, lanes) = (format!("lanes{lanes}"), bench.plan.topics.min(lanes));
@@ -188,7 +190,8 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 }
 
 fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    // Create slightly fewer groups, because those of the earlier measurements also count towards the cluster's limit.
+    // Create slightly fewer groups than planned, because the groups of the earlier measurements also count towards the
+    // cluster's limit.
     let each = bench.plan.topics / 10 / CREATORS - 1;
     let load = load("idle", 256, 256, 1, bench.plan.messages / 10);
     let speed = |bench: &mut Bench<'_>| {

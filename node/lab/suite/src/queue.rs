@@ -24,8 +24,8 @@ use crate::{cluster::Cluster, conn::Conn, guard::Guard, home::Home, say, topics:
 
 /// The producer sends this many jobs at once, and stays at most twice as many ahead of the worker.
 const ROUND: u64 = 10_000;
-/// Growth is checked only in runs of at least this many jobs. The log is cleaned in steps of 64 MiB, which would distort a
-/// tenth of a shorter run.
+/// Growth is checked only in runs of at least this many jobs. The check compares tenths of the run, and the log is
+/// cleaned in steps of 64 MiB. In a shorter run, one such step would distort the figures of a tenth.
 const FEWEST_JUDGED: u64 = 10_000_000;
 const MOST_GROWTH: f64 = 1.2;
 const MOST_MB: f64 = 350.0;
@@ -73,8 +73,8 @@ pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Ve
         (Part::Retrying, options.retrying, ""),
         (Part::Sleeping, options.retrying, ""),
         (Part::Children, options.children, ""),
-        // Limit the number of ended jobs. Otherwise the jobs kept from the last minute would inflate the first tenths
-        // of the run.
+        // Limit the number of ended jobs that the nodes keep. Without the limit, they keep all jobs of the last minute,
+        // which would inflate the figures for the first tenths of the run.
         (Part::Stuck, options.jobs, "limits: { max_ended_jobs: 100000 }\n"),
         (Part::Results, options.with_results, records::LIMITS),
     ] {
@@ -120,8 +120,8 @@ fn one_by_one(
     move |conn, numbers| send_all(conn, numbers.end - numbers.start, |at| job(numbers.start + at))
 }
 
-/// Lets `send` add the jobs in rounds, and has a member send the `answer` for each receipt. Calls `sample` with the number
-/// of answered jobs.
+/// Passes `jobs` jobs through the queue. `send` enqueues them in rounds, and a group member answers each job with the
+/// command that `answer` makes from its receipt. Calls `sample` with the number of answered jobs.
 fn work(
     cluster: &Cluster,
     jobs: u64,

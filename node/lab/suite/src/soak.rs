@@ -35,13 +35,14 @@ use crate::{
     say, wait_for,
 };
 
-/// The names of deleted topics are remembered up to `max_topics`, so a low limit is reached during the warm-up.
+/// The nodes remember the names of deleted topics, up to `max_topics`. The limit is low, so that they reach it during
+/// the warm-up and this growth is not mistaken for a leak.
 const SETTINGS: &str = "retention: { max_age: 1m }\nlimits: { max_topics: 1000 }\n";
 /// The number of samples in a run. An hour has one every five seconds.
 const SAMPLES: u32 = 720;
 /// The leader is frozen this often, so that every node leads at times.
 const FAILOVER_PERIOD: Duration = Duration::from_mins(4);
-/// An activity may fail in one of this many rounds, because of the failovers.
+/// An activity may fail at most once per this many rounds. Some failures are expected, because of the failovers.
 const ROUNDS_PER_FAILURE: u64 = 20;
 
 /// Run a private cluster under churn, and fail if its memory, descriptors or disk keep growing

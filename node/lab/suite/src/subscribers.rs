@@ -63,7 +63,8 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             ms(held_up.latencies.p99_us())
         ));
     bench.note(figure);
-    // Ten times the subscribers at a tenth of the rate receive the same number of lines.
+    // Repeat with ten times the subscribers at a tenth of the rate, which keeps the total number of delivered lines the
+    // same.
     let (all, rate) = (10 * all, RATES[0] / 10);
     let latencies = run(bench, all, rate, false)?.latencies;
     let name = format!("{all} subscribers, {rate} msg/s: p99 to delivery");

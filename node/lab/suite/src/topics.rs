@@ -19,7 +19,8 @@ use crate::numbers::count;
 const WINDOW: u64 = 1_024;
 const BODY_BYTES: usize = 64;
 const TABLE: &str = "table";
-/// Cleaning counts as done when the leader has appended nothing for this long. Between two rounds, it writes a snapshot.
+/// Cleaning counts as done when the leader has appended nothing for this long. The time must cover the pause between
+/// two rounds of cleaning, in which the leader writes a snapshot.
 const QUIET: Duration = Duration::from_secs(50);
 const CLEANING_TIMEOUT: Duration = Duration::from_mins(15);
 
@@ -55,7 +56,8 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, began) = (leader(bench)?, Instant::now());
     let (mut listed, mut after) = (0, "dm:".to_owned());
     while after.starts_with("dm:") {
-        // No page can be empty here, because the topic of the speed measurements sorts after all conversations.
+        // No page can be empty here. The loop ends at the first name that is not a conversation, and the topic of the
+        // speed measurements is such a name and sorts after all conversations.
         let page = documents(&mut conn, &format!("TOPICS --after {after}\n"))?;
         let names: Vec<_> = page.iter().map(|line| line.topic.as_str()).collect();
         listed += names.iter().filter(|name| name.starts_with("dm:")).count();

@@ -186,8 +186,8 @@ impl Cluster {
             self.start_node(at);
         }
         let leader = self.wait_for_leader();
-        // Wait until the new cluster has left log format 1. Do not wait for released versions, which report no commit
-        // and begin in format 1.
+        // Wait until the new cluster has left log format 1. Do not wait for released versions, whose clusters begin in
+        // format 1. They are recognised by the missing `commit` in their status.
         wait_for("a new cluster has its log format", TIMEOUT, || {
             let status = self.status(leader)?;
             (status["log_format"] != 1 || status["record_count"] != 0 || status["commit"].is_null())

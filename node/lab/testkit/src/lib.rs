@@ -39,7 +39,8 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Opti
 /// Makes the kernel drop every packet for `stream`. To its peer, this machine has vanished.
 #[cfg(target_os = "linux")]
 pub fn drop_packets(stream: &std::net::TcpStream) {
-    // The kernel drops packets with a TTL below this minimum. A socket filter would need root on newer kernels.
+    // Require a TTL of 255, because the kernel drops packets with a lower TTL than the socket's minimum. The
+    // alternative, a socket filter, would need root on newer kernels.
     set_min_ttl(stream, 255);
 }
 

@@ -17,8 +17,8 @@ impl From<serde_yaml::Error> for Fault {
         let path = path.replace(|c: char| c.is_ascii_digit(), "");
         let expected = EXPECTED.iter().find(|(place, _)| *place == path);
         let mut problem = text.split(", expected ").next().unwrap_or_default().to_owned();
-        // Remove quoted text from errors about `users`, because a wrong value may be a password. So may a key such as
-        // `password:secret`, which lacks the space after its colon.
+        // Remove quoted text from errors about `users`, because a wrong value may be a password. An unknown key may
+        // contain one, too: without a space after the colon, YAML reads `password:secret` as a single key.
         if text.starts_with("users")
             && let Some(quote) = problem.find(['"', '`'])
         {

@@ -201,7 +201,7 @@ fn first_line(text: &str, shows: impl Fn(serde_yaml::Result<Value>) -> bool) -> 
     let mut part = String::new();
     let mut contains_error = |line: &str| {
         part += line;
-        // The text may be cut off inside brackets. Then it parses only with the closing brackets added.
+        // The first lines may end inside brackets, and then do not parse. So also try them with closing brackets added.
         let mut ends = ["", "}", "}]", "}}", "}]}"].iter();
         ends.any(|end| shows(serde_yaml::from_str(&format!("{part}{end}"))))
     };

@@ -13,7 +13,8 @@ use crate::{
 /// A restart that is reported to the program as soon as a node has sent the new position.
 pub(crate) struct PendingRestart {
     restart: Restart,
-    /// The position in the earlier cluster. A restored cluster may have the records from there on, too.
+    /// The position in the earlier cluster. If it lies before the position at which the node starts, the subscription
+    /// continues here instead, because a restored cluster may have the records in between.
     earlier: Option<Position>,
 }
 

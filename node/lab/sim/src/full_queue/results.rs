@@ -34,7 +34,7 @@ impl Scenario<'_> {
         Ok(())
     }
 
-    /// Checks the results in the topic where released producers expect them.
+    /// Checks the results in the topic `results.<queue>`, where producers of released versions read them.
     pub(super) async fn check_results(&self, done: u64, shift: &WorkerRun) -> Result<(), String> {
         if self.results == Results::None {
             return Ok(());

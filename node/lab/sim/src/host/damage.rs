@@ -55,8 +55,8 @@ impl Host {
         if place == Place::Slot {
             let file = self.log_file(self.dice.pick(&["vote", "start"]));
             self.flip(&file, self.dice.pick(&[0, 4_096]) + self.dice.index(128));
-            // Kill the node, so that its next start repairs the copy before the other copy is damaged too. That would
-            // need `--rebuild`.
+            // Kill the node, so that its next start repairs the damaged copy. Otherwise a later fault could damage the
+            // second copy, too, and the node would need `--rebuild`.
             return self.order(End::Kill);
         }
         let segments = replica.log().segments();
@@ -103,8 +103,8 @@ impl Host {
         self.disk().flip_byte(file, position);
     }
 
-    /// Returns whether a flipped bit still matters. It does while the entry is neither repaired nor purged. It also
-    /// does if the node has removed the entry and has not received it again.
+    /// Returns whether the node has yet to recover from a flipped bit. That is true while the damaged entry is neither
+    /// repaired nor purged. It is also true if the node has removed the entry and has not received it again.
     pub(crate) fn is_damaged(&self) -> bool {
         let mut damaged = self.damaged.lock();
         let (Some(damage), Some(replica)) = (&*damaged, self.replica()) else {

@@ -135,7 +135,8 @@ impl Host {
         broker.live(&running.stop, &ended).await
     }
 
-    /// Returns what this node's `cluster.yaml` says. The oracle knows only the file of the other nodes.
+    /// Returns what this node's `cluster.yaml` says. With `has_stale_file`, its retention is shorter than in the other
+    /// nodes' file, which is the only one that the oracle knows.
     fn file(&self) -> FileSummary {
         let limits = LimitsEntry {
             max_ended_jobs: self.world.settings().max_ended_jobs,

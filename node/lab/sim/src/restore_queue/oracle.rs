@@ -12,7 +12,7 @@ use super::{ANSWER, Checked, PATIENCE, PAUSE, QUEUE};
 use crate::{clients::Wire, cluster::Cluster, dice::Dice, host::Host, say, wait::until};
 
 const NO_QUEUE: &str = "ERR no_group";
-/// The fields of a job's record that a restore must keep.
+/// The fields of a job's details that a restore must keep.
 const KEPT: [&str; 9] = [
     "state", "offset", "key", "text", "priority", "result", "error", "steps", "ended_ms",
 ];
@@ -22,7 +22,7 @@ pub(super) struct Oracle<'a> {
     /// The name of the restored queue.
     name: &'static str,
     dice: Dice,
-    /// The record that each job must have after the restore.
+    /// The details that each job must have after the restore.
     expected: BTreeMap<String, Value>,
     without_restore: RestoreLeftovers,
 }
@@ -93,8 +93,8 @@ impl<'a> Oracle<'a> {
             name,
             dice: Dice::new(cluster.world.seed(), "restore oracle", 0),
             expected: BTreeMap::new(),
-            // Record what must be left without a restore. If the original queue's name is used, that is nothing,
-            // because the first restore replaces the original.
+            // Record the state to which a node must return after an abandoned restore. If the restore uses the original
+            // queue's name, that state is empty, because the first restore replaces the original queue.
             without_restore: RestoreLeftovers::of(&cluster.hosts[0], name)
                 .filter(|_| name != QUEUE)
                 .unwrap_or_default(),
@@ -202,7 +202,8 @@ impl<'a> Oracle<'a> {
                 .iter()
                 .filter_map(|host| RestoreLeftovers::of(host, self.name))
         };
-        // A full disk deletes the ended jobs of other queues early, with their results. So their counts may have dropped.
+        // Accept fewer ended jobs than expected, and in that case fewer notes, too. On a full disk, the cluster deletes
+        // the ended jobs of other queues early, together with their results.
         let with_early_jobs = |found: RestoreLeftovers| RestoreLeftovers {
             notes: if found.ended_jobs < expected.ended_jobs {
                 found.notes.max(expected.notes)

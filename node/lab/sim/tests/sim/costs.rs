@@ -1,4 +1,5 @@
-//! What a job costs in log entries, reads and allocations. Most of a node's time goes to entries, whatever they contain.
+//! Tests what a job costs in log entries, reads and allocations. The number of entries matters, because most of a
+//! node's time is spent per entry, regardless of its content.
 
 use std::{cell::Cell, time::Duration};
 

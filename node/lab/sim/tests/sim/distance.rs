@@ -69,8 +69,8 @@ fn three_cities_with_slow_disks_keep_one_leader() {
     }
 }
 
-/// Five nodes. The old leader reaches only one node of a majority whose nodes reach each other. Its heartbeats to that
-/// one node must not prevent an election for ever.
+/// In a cluster of five, three nodes reach each other, and the old leader reaches only one of them. Its heartbeats to
+/// that node must not keep the three from electing a new leader.
 #[test]
 fn a_leader_that_reaches_a_minority_makes_way_for_another() {
     for seed in 0..SEEDS {

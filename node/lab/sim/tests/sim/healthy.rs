@@ -83,8 +83,8 @@ fn is_replaced_after_damage(seed: u64) -> bool {
             tokio::time::sleep(Duration::from_millis(10)).await;
             publish(&mut wire, records).await;
         }
-        // Publish an entry so large that it leaves the leader's memory once the requests that contain it have timed
-        // out.
+        // Publish an entry that is too large for the leader's in-memory cache. Once the append requests that contain it
+        // have timed out, the only copy is on the leader's disk.
         let sent = wire.send(&format!("PUB t {}", "x".repeat(12_000))).await;
         sent.expect("a node that listens");
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -191,8 +191,8 @@ impl Round<'_> {
             ..Default::default()
         };
         patiently(async || producer.create_stream(&config).await).await?;
-        // The producer's server may not know the stream's subjects yet. Test this with a message that the stream refuses, so
-        // that nothing is stored.
+        // Wait until the producer's server knows the stream's subjects. Probe with a message that the stream refuses,
+        // so that nothing is stored.
         let mut refused = HeaderMap::new();
         refused.insert("Nats-Expected-Stream", "other");
         patiently(async || {

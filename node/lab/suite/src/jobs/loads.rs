@@ -77,7 +77,8 @@ struct Load<'a> {
     only_produces: bool,
 }
 
-/// Returns false if the nodes do not support queues. The loads then use a plain consumer group, which deletes nothing.
+/// Runs the loads of one round. Returns false if the nodes do not support queues. The loads then use a plain consumer
+/// group, which deletes nothing.
 pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyhow::Result<bool> {
     let mut conn = Conn::open(leader)?;
     let has_queues = conn.ask("QUEUES\n", |_| Ok(())).is_ok();

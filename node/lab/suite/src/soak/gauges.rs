@@ -14,8 +14,8 @@ use super::growth::Thirds;
 use crate::{cluster::Cluster, machine, say};
 
 const MIB: u64 = 1 << 20;
-/// Memory and disk are judged in runs of this length. Their first third then covers the ten minutes for which message ids
-/// are remembered.
+/// Memory and disk are checked only in runs of at least this length. The warm-up, which is the first third of the run,
+/// then covers the ten minutes for which the nodes remember message ids.
 pub(super) const FULL_RUN: Duration = Duration::from_mins(30);
 
 enum Gauge {

@@ -81,8 +81,8 @@ pub(super) fn check(node: &NodeSpec, length: Duration) -> anyhow::Result<()> {
 
 /// Writes about a megabyte a second in all, so that the log is cut every minute.
 pub(super) fn retained(round: &Round<'_>) -> anyhow::Result<()> {
-    // A node remembers 10,000 producers after their ids have expired. With a new producer for each message, it reaches that
-    // limit during the warm-up.
+    // Use a new producer id for each message. A node remembers up to 10,000 producers whose message ids have expired,
+    // and should reach that limit during the warm-up.
     let small = (0..50).map(|at| publish("events", 200, &format!("--id {:016x}-1", round.number * 50 + at)));
     let large = (0..4).map(|_| publish("blobs", 64 << 10, ""));
     ask_all(&mut Conn::open(round.node)?, small.chain(large))

@@ -128,8 +128,8 @@ fn no_port_imports_another_port() {
     }
 }
 
-/// Code that has a `Broker` can open a session with all rights. So only the code that assembles the node, the gate and
-/// the port for other nodes may have one.
+/// Code that has a `Broker` can open a session with all rights. So only three parts may have a `Broker`: the code that
+/// assembles the node, the gate, and the port for other nodes.
 #[test]
 fn a_port_for_clients_gets_only_sessions() {
     let files = rust_files(&root().join("node/src"));

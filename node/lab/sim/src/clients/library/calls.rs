@@ -20,7 +20,8 @@ impl Clients {
 }
 
 impl Program {
-    /// Sets a group's `max_deliveries` to the number of each call. Begins once the log has the format for revocations.
+    /// Makes numbered calls: call N sets a group's `max_deliveries` to N, so the log shows which call took effect when.
+    /// Begins once the log format supports revocations.
     async fn count_calls(self) {
         self.clients.busy.fetch_add(1, Relaxed);
         let group = self.client.group(CALLS, "g").deadline(Duration::from_secs(2));

@@ -98,7 +98,7 @@ impl Program {
         self.world().settings().has_priorities && self.oracle().log_format() >= 5
     }
 
-    /// Sometimes returns a queue whose next job gets a priority.
+    /// Randomly decides whether the next job gets a priority. If so, returns the queue for that job.
     fn queue_for_terms(&self) -> Option<&'static str> {
         let topic =
             (self.has_priorities() && self.dice.permille(600)).then(|| self.dice.pick(&[NEW, OLD]))?;
@@ -298,7 +298,8 @@ impl Program {
 
     fn group_settings(&self) -> GroupChanges {
         let mut changes = GroupChanges::default();
-        // A job that has crashed two workers needs spare attempts, so that it can fail again.
+        // With lanes, allow five attempts instead of three, so that a job that has crashed two workers still has
+        // attempts left in which it can fail.
         let attempts = if self.world().settings().has_lanes { 5 } else { 3 };
         (changes.ack_timeout_ms, changes.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(attempts));
         changes.backoff_ms = Some(vec![0, self.dice.between(40, 120)]);
@@ -405,8 +406,9 @@ impl Program {
         self.allow(group.lanes(None, 9).await);
     }
 
-    /// Resumes all paused lanes. Lanes and limits stay, because every job must be able to end under them. Before log format
-    /// 5, `max_running` is removed, because a lost node's job can count towards it for ever.
+    /// Resumes all paused lanes. From log format 5 on, the lanes and limits stay, because every job must be able to end
+    /// despite them. In older formats, lanes and `max_running` are removed, because a job that ran at a lost node can
+    /// count towards that limit for ever.
     async fn unpause_lanes(&self, group: &Group) {
         if self.oracle().log_format() < 5 {
             let mut changes = GroupChanges::default();

@@ -40,8 +40,8 @@ impl Program {
         }
         let runs = self.oracle().stored_runs();
         while self.oracle().stored_runs() == runs {
-            // Declare the schedule without a cron expression, which might not fire for a long time after the clock was
-            // set back.
+            // Declare the schedule with an interval. A cron expression might not fire for a long time after the clock
+            // was set back.
             self.declare_schedule(NAMES[0], None).await;
             sleep(Duration::from_millis(1_100)).await;
             self.clients.cluster.look();

@@ -124,8 +124,8 @@ impl Program {
             };
             match self.client.send_batch(&[job.to(FLOWS[0])], TIMEOUT).await {
                 Ok(_) if self.dice.permille(300) => self.signal_flow(FLOWS[0], id).await,
-                // This refusal is expected: the answer to a delayed job was lost, the operator cancelled the job, and
-                // the cluster refuses the retry.
+                // `id_conflict` is expected in one case: a delayed job was stored but the answer was lost, the operator
+                // cancelled the job, and the client library then sent it again.
                 Err(refused) if kind < 2 && refused.to_string().contains("id_conflict") => {}
                 Err(refused) if !is_explained(&refused.error) => self.fail(&format!("{id}: {refused}")),
                 _ => {}
@@ -198,7 +198,8 @@ impl Program {
         }
     }
 
-    /// The oracle learns from the log whether the change was made.
+    /// Sends a change of the queue, and returns whether it was confirmed. Reports nothing to the oracle, which learns
+    /// from the log whether the change was made.
     async fn change_flows(&self, queue: &str, action: TopicAction) -> bool {
         let change = TopicChange::new(queue, action);
         let changed = Box::pin(self.client.change_topic(&change)).await;

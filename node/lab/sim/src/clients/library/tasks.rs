@@ -48,7 +48,8 @@ impl Clients {
         clients
     }
 
-    /// Returns a program that has a name as a worker, and leaves it to the operator to declare the queue.
+    /// Returns a program that identifies itself as a named worker. The program does not create queues, so only the
+    /// operator declares the queue.
     fn task_program(&self, kind: &str, number: u64) -> Program {
         let (mut program, mut worker) = (self.program(kind, number), WorkerInfo::default());
         worker.name.clone_from(&program.name);

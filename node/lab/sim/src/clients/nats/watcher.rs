@@ -44,7 +44,8 @@ impl Program {
         let (mut seen, mut last, mut heard_us) = (BTreeMap::new(), (0, 0), world.now_us());
         while self.home.is_some() || !self.dice.permille(20) {
             let received = conn.next(SILENCE).await?;
-            // Check whether the message came on time, because a paused process may have sent it late.
+            // A heartbeat is checked only if it arrives on time after the previous message. A late heartbeat may come
+            // from a process that was paused, and so be outdated.
             let is_punctual =
                 world.now_us() - std::mem::replace(&mut heard_us, world.now_us()) < 2 * HEARTBEAT_MS * 1_000;
             if let Some(update) = received.delivered(BUCKET) {

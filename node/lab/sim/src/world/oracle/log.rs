@@ -254,8 +254,8 @@ impl Oracle {
             world.count(Count::Purged);
             cursor.start = purged;
         }
-        // Skip the entries before the retention cut. After a snapshot, old entries that were never committed may still
-        // be there.
+        // Skip the entries before the retention cut. After a node has installed a snapshot, its log may still have old
+        // entries there that were never committed.
         let cut = replica.state().upkeep.cut.map_or(0, |cut| cut.index + 1);
         cursor.next = cursor.next.max(purged).max(cut);
         while cursor.next <= applied {
@@ -284,8 +284,8 @@ impl Oracle {
             if let Err(violation) = check(&state) {
                 world.fail(format!("on {who} after entry {applied}, {violation}"));
             }
-            // Compare topics only from log format 2 on, because a snapshot of format 1 already shows the effect of a
-            // later retention entry.
+            // Compare topics only from log format 2 on. In format 1, a snapshot already lacks the records that a later
+            // retention entry deletes, so a node that starts from it would differ from the model.
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);
             } else if applied + 1 == inner.log.len() && !std::mem::replace(&mut cursor.has_compared_ids, true)

@@ -71,7 +71,8 @@ impl Revocations {
         is_refused || *record.topic == *CALLS
     }
 
-    /// Returns whether the nodes may have forgotten a revocation that came after this connection was opened.
+    /// Returns whether this connection may have been revoked without the nodes still knowing it. That needs a
+    /// revocation after the connection was opened, and more revocations than the nodes remember.
     fn may_be_forgotten(&self, sender: Sender) -> bool {
         self.indexes.len() > STATE_LIMITS.revoked_names && self.indexes.last() > Some(&sender.opened_index)
     }

@@ -113,7 +113,7 @@ impl Schedules {
         true
     }
 
-    /// Moves the schedule of this name that belongs to no queue, if there is one.
+    /// If a schedule with the name in `key` belongs to no queue, moves it to the topic in `key`, and ends its pause.
     fn move_to(&mut self, key: (Arc<str>, Arc<str>)) {
         let moved = self
             .by_name

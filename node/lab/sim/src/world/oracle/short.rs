@@ -73,8 +73,8 @@ impl Histories {
         history.open.insert(operation, thread);
     }
 
-    /// Passes an operation's result to the tester, but only until the first operation outside the history begins. That
-    /// operation may influence later results.
+    /// Passes an operation's result to the tester. Once an operation outside the history has begun, drops the result
+    /// instead, because that operation may have influenced it.
     pub(super) fn end(&mut self, topic: &str, operation: &Operation, offset: u64) {
         if let Some(history) = self.0.get_mut(topic)
             && let Some(Some(thread)) = history.open.remove(operation)

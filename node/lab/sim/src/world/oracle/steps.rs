@@ -51,7 +51,8 @@ pub(super) struct StepOracle {
     /// In the order of the log, so a parent comes before its children.
     jobs: Vec<Job>,
     joins: Vec<Join>,
-    /// The place in `jobs` by queue and serial. A delayed job also gets the serial of its offset.
+    /// The position in `jobs`, by queue and serial. A job that was delayed has two serials here: its own, and the one
+    /// that follows from its later offset.
     places: BTreeMap<(&'static str, u64), usize>,
     /// The ids of the purges and deletions that were made.
     changes: BTreeSet<String>,
@@ -81,7 +82,8 @@ struct Job {
     priority: i8,
     offset: Option<u64>,
     life: Life,
-    /// The batches in which `life` last changed, and in which a dead job was last retried.
+    /// The batch in which `life` last changed. The next field is the batch in which the job was last retried while
+    /// dead.
     changed_at: u64,
     retried_at: u64,
     /// Whether a purge or the deletion of the queue has selected the job.
@@ -116,8 +118,8 @@ struct Job {
     sleeps_in: Option<String>,
     /// The offsets of its values and signals in the hidden topic.
     notes: Vec<u64>,
-    /// The batch since which each of three conditions holds: the job should wake, it should follow the end of its parent,
-    /// and it has no record.
+    /// The batch since which the job should wake. The next two fields are the batch since which it should follow the
+    /// end of its parent, and the batch since which the state has no details of it.
     wakes_since: Option<u64>,
     orphan_since: Option<u64>,
     removed_since: Option<u64>,

@@ -59,9 +59,9 @@ struct Job {
     has_started: bool,
     /// Whether a purge has selected the job while it was open.
     is_purged: bool,
-    /// Whether the job was stored before log format 5, so that its record may be incomplete.
+    /// Whether the job was stored before log format 5, so that its details may be incomplete.
     is_older: bool,
-    /// From this log index on, the cluster may delete the record of the ended job.
+    /// From this log index on, the cluster may delete the details of the ended job.
     kept_until: Option<u64>,
     /// The entry that has deleted its queue.
     deleted_at: Option<u64>,
@@ -87,7 +87,7 @@ pub(super) fn concerns(record: &Record) -> bool {
     record.topic.split('.').any(|part| part == TASKS)
 }
 
-/// Compares the records of a node that has applied the same entries as the reference.
+/// Compares the job details of a node that has applied the same entries as the reference.
 pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State) {
     let [found, expected] = [state, reference].map(|state| {
         let (views, _) = state.search_jobs(TASKS, &JobFilter::default(), ([u64::MAX; 3], 32), state.clock_ms);
@@ -141,8 +141,8 @@ impl Tasks {
             world.fail(format!("after entry {}, {fault}", self.index));
         }
         let ended = self.jobs.iter().filter(|job| job.end().is_some()).count() as u64;
-        // Double the count, because a job can count twice towards the limit: once itself, and once for its result in
-        // the released form.
+        // Double the count, because a job can count twice towards `max_ended_jobs`: once itself, and once for its
+        // result in the results topic that released clients read.
         let is_crowded = 2 * ended > world.settings().max_ended_jobs;
         for job in &mut self.jobs {
             let may_go = match change {
@@ -150,8 +150,8 @@ impl Tasks {
                 Change::Upkeep(Upkeep::Erase) => job.end() != Some(JobStatus::Done),
                 _ => false,
             };
-            // A job from before log format 5 is known only by its result in the released form, which the cluster's
-            // retention may delete.
+            // After a job from before log format 5 has ended, its only trace is its result in the results topic. So the
+            // job may be unknown if it has no result, or if the cluster's retention can delete that result.
             let is_unrecorded = job.is_older
                 && (job.end() != Some(JobStatus::Done) || world.settings().retention != Retention::default());
             if (may_go || is_crowded || is_unrecorded) && job.end() > Some(JobStatus::Dead) {
@@ -305,8 +305,8 @@ impl Tasks {
             };
             job.has_started |= is_pending;
             if job.serial.is_none() {
-                // Read the serial from the reference state, because a delayed job that came by `PUBLISH` has it nowhere
-                // else.
+                // Read the serial from the reference state. For a delayed job that was sent with `PUBLISH`, the oracle
+                // has no other source for it.
                 let named = JobRef {
                     id: job.id.clone(),
                     serial: None,

@@ -69,7 +69,8 @@ impl Window {
         self.results.get(&named(topic, id)).copied()
     }
 
-    /// Checks that a node refuses the expired ids. It must have applied the same entries as the oracle, in log format 1.
+    /// Checks that a node refuses the expired ids. The node must have applied the same entries as the oracle, and its
+    /// log must be in format 1.
     pub(super) fn compare(&self, world: &World, who: &str, dedup: &DedupWindow) {
         for ((topic, producer), number) in &self.forgotten {
             let record = Record {

@@ -262,7 +262,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Each run computes another value, so the oracle can tell which one a later run reads.
+    /// Runs a step and stores its value. The value contains the delivery's number, so the oracle can tell which run
+    /// stored the value that a later run reads.
     async fn run_step(&self, name: &str, messages: Vec<Publish>) -> Result<Option<String>, Exit> {
         let (dice, delivery) = (&self.program.dice, self.delivery());
         self.program.oracle().report_step(Report::Ran {
@@ -352,11 +353,13 @@ impl<'a> Run<'a> {
             delivery: self.delivery(),
             children,
         });
-        // With `--pairs`, a parent requires the results of all children, provided that a retry can produce them.
+        // With `--pairs`, a parent always fails if a child has no result. This applies only from the log format on in
+        // which a retry of the parent can produce the missing results.
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
         match self.program.whim() {
-            // Sometimes fail the parent without naming the join. A retry of the parent must still cover the join.
+            // Sometimes fail the parent without naming the join as the cause. A retry of the parent must still reopen
+            // that join.
             _ if lacks_result && insists && self.program.dice.permille(300) => Err(Exit::Reject),
             _ if lacks_result && insists => Err(Exit::Blame(name)),
             // Fail without naming the join, as a worker with an older library does.

@@ -225,8 +225,8 @@ impl FeaturePairRun {
             AwaitedInput::Nothing => {}
             AwaitedInput::Signal => program.signal_flow(self.queue, id).await,
             AwaitedInput::Operator => {
-                // If the retry is skipped, cancel this job: another job has taken its unique name, and waits for this
-                // job's key.
+                // The cluster skips the retry if another job has taken this job's unique name. That job waits for the
+                // key that this dead job blocks, so cancel this job.
                 if program.endure(job.retry().await).is_some_and(|of| of.skipped > 0) {
                     program.endure(job.cancel().await);
                 }
@@ -272,7 +272,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// Returns whether the queue may get `keep_per_key`. Only the main job and its children then share a key.
+    /// Returns whether the queue may get `keep_per_key`. That is allowed only for pairs in which no jobs other than the
+    /// main job and its children share a key.
     fn limits_versions(&self) -> bool {
         self.has(Feature::Join) && (self.has(Feature::Signal) || self.has(Feature::Timeout))
     }
@@ -321,8 +322,8 @@ impl FeaturePairRun {
         }
     }
 
-    /// Changes the group's settings with a long deadline. A request that timed out could take effect after the next
-    /// change.
+    /// Changes the group's settings. The deadline is long, because a request that timed out could take effect late and
+    /// undo the next change.
     async fn set(&self, changes: GroupChanges) {
         if changes == GroupChanges::default() {
             return;

@@ -20,7 +20,7 @@ use crate::{
 };
 
 impl Clients {
-    /// Reads the record of every job.
+    /// Reads the details of every job.
     pub(crate) async fn read_tasks(&self) {
         let program = self.program("tread", 0);
         for id in program
@@ -98,7 +98,8 @@ impl Program {
         }
     }
 
-    /// Subscribes to all topics again and again, so that it reads new entries, old ones and the copies of cleaning.
+    /// Subscribes to all topics again and again, sometimes from an earlier position. So the subscriptions read new
+    /// entries, old entries, and the copies that log cleaning has made.
     pub(super) async fn read_all_topics(self) {
         let mut after = 0;
         while !self.clients.is_winding_down() {

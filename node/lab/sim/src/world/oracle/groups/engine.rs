@@ -59,7 +59,8 @@ pub(super) struct Account {
 struct HeldJob {
     token: u64,
     offset: u64,
-    /// The time of the delivery, or of the last answer to an earlier delivery of the same holder.
+    /// When the worker's timeout for this job began: at the delivery, or at the same worker's last answer to an earlier
+    /// delivery.
     since_ms: u64,
 }
 
@@ -440,7 +441,8 @@ impl Inner {
                 } in group.handouts(holder, checked)
                 {
                     let delivery = u32::try_from(attempt).unwrap_or(u32::MAX);
-                    // The attempt number may repeat, because an attempt that never reached a worker is made again.
+                    // Accept the same attempt number again, because an attempt that never reached a worker is repeated
+                    // under its number.
                     let count = model.count(offset);
                     if !model.owes(offset, stored)
                         || !(count..=count + 1).contains(&delivery)

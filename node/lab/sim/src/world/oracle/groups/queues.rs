@@ -251,8 +251,8 @@ impl Queue {
     fn leftover(&self, name: &str, state: &State) -> Option<String> {
         let find = |name: &str, is_needed: &dyn Fn(u64) -> bool| {
             let topic = state.topics.get(name)?;
-            // A record without a key that was stored before `retention: done` was set can be deleted only when it is the
-            // oldest.
+            // Skip records that the node cannot delete yet. If a record has no key and was stored before `retention:
+            // done` was set, it can be deleted only once it is the topic's oldest record.
             let can_go =
                 |at, offset| at == 0 || topic.table().is_some_and(|table| table.get(offset).is_some());
             let (_, offset) = offsets(topic)

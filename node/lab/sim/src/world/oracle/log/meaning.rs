@@ -99,7 +99,8 @@ impl Inner {
                 }
                 Upkeep::Policy(policy) => self.policy(world, who, policy),
                 Upkeep::Expire { last_index } => self.cut(world, who, stored.index, last_index),
-                // Cleaning is only counted, because it must change nothing that clients see.
+                // Only count cleaning, and leave the model unchanged, because cleaning must change nothing that clients
+                // see.
                 Upkeep::Chunk(chunk) => {
                     let is_new = Some(chunk.first_index) > self.log.copied;
                     world.count(if is_new {
@@ -223,8 +224,9 @@ impl Inner {
                     record.topic
                 ));
             }
-            // The log contains the record a second time. The nodes can detect this only if they remember the id or know
-            // that it has expired.
+            // The log contains the record a second time. The nodes skip this copy only if they remember its id or know
+            // that the id has expired. If they know neither and a client chose the id, they store the record twice, so
+            // fail.
             let is_known = self.window.result(&record.topic, &record.id).is_some()
                 || self.window.is_too_old(&record.topic, &record.id);
             if record.client_id && !is_known {

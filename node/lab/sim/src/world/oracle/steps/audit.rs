@@ -98,8 +98,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Returns whether the job must be cancelled because an ancestor can never run again. An operator may retry a dead child
-    /// later.
+    /// Returns whether the job must be cancelled because an ancestor can never run again. A dead child that an operator
+    /// has retried after its parent's end does not count as an orphan of that parent.
     fn is_orphan(&self, job: &Job) -> bool {
         let dooms =
             |parent: &Job| (parent.is_over() && job.retried_at < parent.changed_at) || self.is_orphan(parent);
@@ -132,8 +132,9 @@ impl StepOracle {
                         "a job with steps goes to a worker that does not know them",
                         job,
                     )?;
-                    // An orphaned child must not start. The exception is a pull in the entry that ends the parent,
-                    // because the pull may come first. Members get their jobs only at the end of the entry.
+                    // An orphaned child must not start, except by a pull in the same entry that ends its parent: within
+                    // that entry, the pull may come first. The exception does not apply to members, which get their
+                    // jobs only at the end of an entry.
                     let is_late =
                         self.is_orphan(job) && (holder.node.is_some() || job.orphan_since.is_some());
                     require(!is_late, "a child starts after the end of its parent", job)?;
@@ -238,8 +239,9 @@ impl StepOracle {
         if sleeps {
             return require(!is_due || is_in_time, late, job);
         }
-        // Turning on order by key can queue a sleeping job behind a running job with the same key. The group then lists the
-        // sleeping job as waiting.
+        // Tolerate a job that seems to have woken without a reason if the queue has had order by key. Turning that
+        // order on can queue a sleeping job behind a running job with the same key, and the group then lists it as
+        // waiting.
         if !is_due && self.rules.get(job.queue).is_some_and(|rules| rules.has_had_order) {
             return Ok(());
         }
@@ -266,7 +268,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks that a job's step values and signals are kept while the job can run, and are deleted with its record.
+    /// Checks that a job's step values and signals are kept while the job can run, and are deleted with the job's
+    /// details.
     fn check_notes(&mut self, world: &World, state: &State) -> Result<(), String> {
         let topic = state.topics.get(NOTES_TOPIC);
         let is_stored = |offset: &u64| topic.and_then(|topic| topic.next_stored(*offset)) == Some(*offset);

@@ -1,5 +1,5 @@
-//! Checks that children never delete their parent, that a join ends with its last child, and that a full disk drops the
-//! result of a child last.
+//! Checks three things: children never make `keep_per_key` delete their parent, a join ends with its last child, and a
+//! full disk deletes the results of children only after other results.
 
 use std::time::Duration;
 

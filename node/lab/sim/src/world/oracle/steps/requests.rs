@@ -91,7 +91,7 @@ impl StepOracle {
             "a stale worker has written a step",
             job,
         )?;
-        // The messages from `first` on must be stored.
+        // `expected` is the right answer. `first` is the position of the request's first message that must be stored.
         let (expected, first) = match op.action {
             StepAction::Value { .. } if job.values.contains_key(&op.name) => {
                 world.count(Count::StepRepeated);
@@ -119,7 +119,7 @@ impl StepOracle {
         }
         let stays = self.check_stay(world, &self.jobs[at], op, answer.ok())?;
         let job = &mut self.jobs[at];
-        // `piece` has checked the messages before `first`, if they are the children of an open join.
+        // Skip the messages before `first`. If they are the children of an open join, `piece` has already checked them.
         let mut taken = outcomes[1..].iter().map(|outcome| is_taken(*outcome));
         let are_right = if matches!(expected, Ok(Stepped::Stored | Stepped::Sleeping)) {
             taken.skip(first).all(|is_so| is_so)
@@ -234,7 +234,8 @@ impl StepOracle {
             self.joins[at].ends = Some(Vec::new());
             return Ok((Ok(Stepped::Stored), first));
         }
-        // A needless sleep is allowed here, because the audit checks that the job wakes again.
+        // Accept that the parent goes to sleep even if it has no child to wait for. The audit checks that it wakes
+        // again.
         if has_new || outcomes.iter().copied().any(is_stored) || answer != Ok(Stepped::Stored) {
             return Ok((Ok(Stepped::Sleeping), first));
         }

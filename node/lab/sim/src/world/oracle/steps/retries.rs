@@ -62,8 +62,8 @@ impl StepOracle {
             let (mut may, mut must) = (is_blamed, false);
             for (end, child) in join.ends.iter().flatten().zip(&join.children) {
                 let (child, is_last) = (&self.jobs[*child], job.last_join == Some(place));
-                // A join that has been reopened before may reopen too: its second end can make it the job's latest
-                // join.
+                // Besides the job's last join, allow any join that was reopened before. Its second end can have made it
+                // the latest join in the reference state.
                 may |= (is_last || !join.former.is_empty()) && child.may_show(*end, JobStatus::Dead);
                 must |= is_last && *end == Life::Dead && !child.is_purged;
             }

@@ -181,8 +181,8 @@ impl StepOracle {
         job.life == Life::Open && !self.may_have_gone(job)
     }
 
-    /// Returns whether a job is dead and blocks its key. No simulated job is already dead when its queue gets the
-    /// setting for that.
+    /// Returns whether a job is dead and blocks its key. Checking the current `on_exhausted` is enough, because no
+    /// simulated job is already dead when its queue gets `on_exhausted: hold`.
     fn parks(&self, job: &Job) -> bool {
         job.life == Life::Dead && self.rules[job.queue].settings.on_exhausted == OnExhausted::Hold
     }
@@ -240,7 +240,8 @@ impl StepOracle {
         )
     }
 
-    /// Checks that a unique job does not sleep while its handler still runs. Returns whether the job stays with its worker.
+    /// Checks that a unique job does not go to sleep while its handler still runs. Returns whether the sleep was
+    /// postponed, so that the worker still holds the job.
     pub(super) fn check_stay(
         &self,
         world: &World,
@@ -272,7 +273,8 @@ impl StepOracle {
         )
     }
 
-    /// Notes that `new` replaces the jobs of its name that have not started. A delivery that reached no worker may not count.
+    /// Notes that `new` replaces the open jobs with the same unique name that have not started. A job whose delivery
+    /// reached no worker may or may not be replaced.
     pub(super) fn replace(&mut self, world: &World, new: &Job) {
         for old in (self.jobs.iter_mut()).filter(|old| old.life == Life::Open && old.shares_name(new)) {
             old.may_be_replaced = !old.has_run;

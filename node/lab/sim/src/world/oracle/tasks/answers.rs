@@ -14,7 +14,7 @@ use crate::{
     world::{World, oracle::Oracle},
 };
 
-/// A record with this many attempts may have dropped further attempts.
+/// If a job's details list this many attempts, further attempts may have been dropped.
 const KEPT_ATTEMPTS: usize = 11;
 
 /// An attempt as its worker saw it.
@@ -36,7 +36,7 @@ pub(crate) struct SeenAttempt {
 pub(crate) enum RequestKind {
     Record,
     End,
-    /// The job need not be stored yet.
+    /// A wait for the job's end that may begin before the job is stored.
     EndAhead,
 }
 
@@ -122,8 +122,8 @@ impl Job {
     /// Returns the ends that the job had during a request.
     fn ends_during(&self, request: &Request) -> impl Iterator<Item = Option<JobStatus>> {
         let before = self.ends.range(..=request.since).next_back();
-        // Also allow `Cancelled` if the queue was deleted: a wait that did not check the job between its end and that
-        // deletion reports the deletion.
+        // Also allow `Cancelled` if the queue was deleted. If a job ends and its queue is deleted before a wait checks
+        // the job again, the wait reports the deletion instead of the real end.
         let deletion = self
             .deleted_at
             .filter(|index| *index <= request.until)
@@ -228,9 +228,9 @@ impl Tasks {
             .into_iter()
             .find_map(|(is_so, fault)| is_so.then_some(fault));
         fault.or_else(|| {
-            // Two cases allow incomplete details. A result in the released form can outlive the job's other details.
-            // And a limit can delete a cancelled job's details while its handler still runs; the job then gets empty
-            // details when the handler stops.
+            // Accept incomplete details in two cases. First, a result in the results topic can outlive the job's other
+            // details. Second, a limit can delete a cancelled job's details while its handler still runs. The job then
+            // gets empty details when the handler stops.
             let has_empty_card = end == Some(JobStatus::Cancelled) && record.attempts.is_empty();
             let is_remnant = (record.serial.is_none() || has_empty_card) && job.may_have_gone(request);
             let has_attempts = request.asked == RequestKind::Record && !job.is_older && !is_remnant;
@@ -240,7 +240,8 @@ impl Tasks {
     }
 }
 
-/// Returns whether a record has all attempts that workers saw before the request, and only answers that a worker gave.
+/// Returns whether a job's details list all attempts that workers saw before the request, and only answers that a
+/// worker gave.
 fn attempts_agree(
     job: &Job,
     request: &Request,

@@ -152,7 +152,8 @@ impl Inner {
         records.iter().zip(refusals).map(answer).collect()
     }
 
-    /// Returns the name under which the dedup window knows a topic. A deleted topic's ids do not count for its successor.
+    /// Returns the name under which the dedup window knows a topic. The name includes the topic's generation, because a
+    /// topic that is deleted and created again does not remember the old topic's ids.
     fn scope(&self, topic: &str) -> String {
         format!("{topic} {}", self.log.model.now(topic).generation)
     }
@@ -346,8 +347,8 @@ impl Topic {
         (expected != value).then(|| format!("ERR key_mismatch {value}"))
     }
 
-    /// Returns whether the last of `records` fits after the others. No simulated topic both refuses new records and has
-    /// `keep_per_key`.
+    /// Returns whether the last of `records` fits into the topic after the others. Ignores `keep_per_key`, because no
+    /// simulated topic has that setting and also refuses new records when full.
     fn has_room(&self, records: &[&Record]) -> bool {
         let TopicPolicy {
             max_bytes,

@@ -14,7 +14,8 @@ use crate::{
 };
 
 const EXTENSION_PAUSE: Duration = Duration::from_millis(ACK_TIMEOUT_MS / 2);
-/// A cancelled handler goes on for this many extensions, which is longer than its deadline.
+/// After its job is cancelled, a handler keeps running for this many extension requests. Together they last longer than
+/// the job's ack timeout.
 const LAST_EXTENSIONS: u32 = 5;
 /// The names of two joins. The children of the first have the pair's options. The second is used if the cluster refuses the
 /// first.

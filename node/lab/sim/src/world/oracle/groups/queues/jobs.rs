@@ -34,7 +34,8 @@ pub(super) struct Jobs {
     /// turned off.
     has_had_order: bool,
     all: BTreeMap<u64, Job>,
-    /// The number of records that were deleted in the entry that created the group, and so may have been its jobs.
+    /// The number of records that were deleted by the same entry that created the group. The oracle cannot tell whether
+    /// the group counts them as its jobs.
     unsure: u64,
     /// The number of the last checked delivery.
     checked: u64,
@@ -65,8 +66,8 @@ struct Job {
     hold: Option<Hold>,
     /// The offset of the latest dead letter. After a redrive, it stands in for the record.
     letter: Option<u64>,
-    /// Set if the job's record is deleted: the states in which the job may end without an acknowledgement, and whether the
-    /// group may notice the deletion late.
+    /// Set if the job's stored message is deleted: the states in which the job may end without an acknowledgement, and
+    /// whether the group may notice the deletion late.
     fate: Option<(States, bool)>,
 }
 

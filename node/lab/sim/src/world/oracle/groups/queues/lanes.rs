@@ -16,7 +16,8 @@ pub(super) struct Lanes {
     deferred_until_ms: BTreeMap<String, u64>,
     /// The time and the key of each delivery. The key is `Err` if the log does not show it.
     starts: Vec<(u64, Result<Option<String>, ()>)>,
-    /// The number of starts before the last change of the group's rate, and of any setting of lanes.
+    /// The length of `starts` when the group's rate last changed. The next field is the same for any setting of the
+    /// lanes.
     rate_since: usize,
     settings_since: usize,
     /// For each job that has been ready to start while its lane had no running job: how many turns each other lane has had

@@ -9,9 +9,9 @@ use super::{super::Records, CheckedEntry, GONE, Job, Jobs, OPEN, States, is_stor
 use crate::count::Count;
 
 impl Jobs {
-    /// Sets the expected end states of the jobs whose records the entry has purged or `lost`. A group notices a
-    /// deletion by the cluster's retention only in a later entry. Before log format 4, it notices a deletion only when
-    /// the job is due.
+    /// Sets the expected end states of the jobs whose messages the entry has purged, or has otherwise deleted (`lost`).
+    /// In two cases, the group may notice a deletion late. A deletion by the cluster's retention (`is_cut`) is noticed
+    /// only in a later entry. Before log format 4, any deletion is noticed only when the job is due.
     pub(in super::super) fn follow_deletions(
         &mut self,
         step: CheckedEntry<'_>,

@@ -54,8 +54,9 @@ impl Jobs {
                 is_overdue: false,
                 is_in_order: self.settings.order == Order::Key,
             });
-            // Do not check the lanes' round robin in two cases. A job that has crashed two workers is delivered out of
-            // order, and an unresponsive member gets no redelivery.
+            // Skip the check of the lanes' round robin in two cases. From the third attempt on, the job may have
+            // crashed two workers, and such a job is delivered out of turn. And an unresponsive member gets no
+            // redeliveries, so its jobs may be out of turn, too.
             let in_turn = attempt < 3 && !holder.is_silent();
             if let Some(other) = self
                 .lanes
@@ -185,7 +186,8 @@ impl Jobs {
                 && !job.key.as_deref().is_some_and(is_locked)
         });
         let is_at_rest = state.consumers.wake_ms().is_none_or(|wake_ms| wake_ms > now_ms);
-        // Log format 4 must preserve a released bug: under a limit without lanes, a deleted job can hold up the next ones.
+        // Tolerate a bug of a released version, which log format 4 must reproduce: in a group with a limit but no
+        // lanes, a deleted job can hold up the jobs after it.
         let follows_deleted = |(first, _): (&u64, &Job)| *first > 1 && records.may_lack(first - 1);
         let is_stuck_as_released = state.log_format() == 4
             && settings.lanes == 0
@@ -223,7 +225,8 @@ impl Jobs {
         self.lanes.note_starving(&starving);
     }
 
-    /// Returns whether a pending job has lost its record, so that a change of the lanes cannot know its key.
+    /// Returns whether the stored message of a pending job is deleted. The job's key is then gone, so a change of the
+    /// lanes cannot tell which lane the job belongs to.
     fn has_unknown_lane(&self, group: &Consumer) -> bool {
         self.settings.lanes > 0
             && group
