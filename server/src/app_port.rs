@@ -172,8 +172,8 @@ impl AppPort {
                 store: Store::new(parts.messages, parts.client, people, parts.cluster),
                 roster: Roster::new(self.limits, figures.clone()).into(),
                 strangers: Pending::new(max_sockets.div_ceil(4).min(MAX_STRANGERS)),
-                // With the default interval, this gives 25 s, as in Centrifugo. The longer interval wakes a phone less
-                // often.
+                // Ping users less often than the gateway's other WebSockets, because each ping wakes a phone. With the
+                // default interval, this gives 25 s, as in Centrifugo.
                 ping_s: (parts.ping_interval * 5 / 3)
                     .as_secs()
                     .try_into()

@@ -47,7 +47,8 @@ impl Faults {
         let id = &fault.node;
         let spec = self.supervisor.running_spec(id)?;
         let view = self.cluster.view();
-        // A fault can always be healed, even if its node has changed to another cluster.
+        // Check the node's cluster only when injecting a fault. Healing is always allowed, even if the node has changed
+        // to another cluster.
         if *fault != fault.healed() {
             OwnCluster::of(&view).check(&spec)?;
         }
@@ -120,8 +121,8 @@ impl Faults {
 
     async fn heal_node(&self, node: &NodeView) -> Result<(), ServiceError> {
         let index = self.supervisor.index_of(&node.id)?;
-        // Skip a node that is down. But still try a node on another machine that accepts faults, because it may only be
-        // unreachable.
+        // Skip a node that is down. The exception is a node on another machine that accepts faults: it may only be
+        // unreachable and still have them, so try to heal it.
         if !node.process.is_running() && (self.supervisor.is_local(index) || !injected::is_allowed(node)) {
             return Ok(());
         }
@@ -136,7 +137,8 @@ impl Faults {
                 self.set(&Fault::new(FaultKind::Clock, &node.id, None, 0)).await
             }
             Some(_) => Ok(()),
-            // The node was already frozen when this gateway started, so its options are unknown.
+            // The node was already frozen when this gateway started, so it has sent no status, and it is unknown
+            // whether it accepts faults. Try to heal it. If it refuses, it has no faults.
             None => match admin::heal(&spec).await {
                 Err(error) if error == admin::not_allowed(&node.id) => Ok(()),
                 result => result,

@@ -228,7 +228,8 @@ async fn fill(feed: Arc<Feed>, mut subscription: Subscription, by_offset: bool, 
             Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {
                 feed.note_deletion();
             }
-            // Which records were lost depends on a reader's position, so each reader asks the node itself.
+            // End the feed, so that each reader subscribes at the node itself. Which records a reader has lost depends
+            // on its own position, so the feed cannot tell it.
             Detailed::Other(SubscriptionEvent::Skipped { .. }) => {
                 return feed.end(Ending::of(subscription.restart()));
             }

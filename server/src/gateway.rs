@@ -324,8 +324,8 @@ impl Gateway {
         closing.cancel();
         tokio::join!(player.end(), goals.ended());
         let nodes = async {
-            // Close the sockets before stopping the nodes, so that the nodes learn that the WebSocket workers keep
-            // their jobs.
+            // Close the sockets before stopping the nodes. A closing socket tells its node that the WebSocket worker
+            // keeps its jobs, and the node must still run to receive that.
             sockets.wait().await;
             supervisor.shutdown().await;
         };

@@ -65,7 +65,8 @@ pub(crate) async fn change(
     Err(refused)
 }
 
-/// Returns the name of the new member if the gateway does not know such a node and the node does not ask to join.
+/// Returns the name of the new member if that node is still unknown after `UNKNOWN_NODE_TIMEOUT`: it is neither
+/// configured nor has it asked to join. In all other cases, never returns.
 async fn unknown_node<'a>(cluster: &Cluster, change: &'a MemberChange) -> &'a str {
     let (MemberChange::Add { id: name } | MemberChange::Replace { with: name, .. }) = change else {
         return pending().await;

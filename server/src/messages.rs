@@ -299,8 +299,9 @@ impl Messages {
 /// Returns the offset at which reading starts: `from`, or [`DEFAULT_HISTORY`] records before the end if `from` is
 /// `None`.
 ///
-/// If `from` is beyond the end, it comes from an older cluster, and reading starts at the end. After a local read, this
-/// is not checked, because the node may not know the newest records.
+/// A `from` beyond the end must come from an older cluster, so reading then starts at the end. This applies only if
+/// `page` comes from a strong read. After a local read, `from` is kept, because the node may just lack the newest
+/// records.
 fn first_offset(page: &ReadPage, from: Option<u64>) -> u64 {
     let end = page.high_watermark + 1;
     match from {

@@ -1,7 +1,10 @@
 //! Finds the configured nodes again when they have moved to other addresses.
 //!
-//! A new address comes from `cluster.yaml` or from the membership. The gateway changes to it once the node answers there and not
-//! at its old one. Only a *change* of the membership counts, because a copy of a cluster can still list the original's addresses.
+//! A new address comes from `cluster.yaml` or from the membership. The gateway switches to it once the node answers
+//! there and no longer at its old address.
+//!
+//! An address in the membership is used only if the gateway has seen it *change*. A cluster that was copied from
+//! another one can still list the original's addresses, and the gateway must not follow those.
 
 use std::{
     collections::BTreeMap,

@@ -119,8 +119,9 @@ impl NodeConnections {
             if let Some(known) = shared.channel() {
                 return known;
             }
-            // Connect in a task that outlives the reader's timeout. Among many waiting readers, none might have enough time
-            // left to finish connecting.
+            // Connect in a separate task, which goes on even if this reader times out. Many readers may be queued for
+            // the connection, each with little time left. If each timeout aborted the attempt, no attempt might ever
+            // finish.
             let (connector, node) = (self.connector.clone(), node.clone());
             let opening = tokio::spawn(async move {
                 let opened = timeout(OPEN_TIMEOUT, open_shared(&connector, &node)).await;

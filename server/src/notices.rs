@@ -103,8 +103,8 @@ impl Notices {
                 continue;
             }
             match fs::write(path, format!("{id}\n")) {
-                // Use the stored id only if the file could be updated. Otherwise the warning would appear at every
-                // start.
+                // Warn about the file's old id only if the new id could be written. A file that cannot be written keeps
+                // the old id, and would cause the warning at every start.
                 Ok(()) => replaced = replaced.or(stored),
                 Err(error) => tracing::debug!("cannot remember the cluster in {}: {error}", path.display()),
             }

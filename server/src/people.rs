@@ -228,8 +228,8 @@ impl Shared {
             sink(Event::NewsLost);
         }
         for news in &page.news {
-            // Notify the two people only if the topic lists their names in sorted order, because they have no rights in
-            // it otherwise.
+            // A conversation's topic must list the two names in sorted order. If it does not, the two people have no
+            // rights in that topic, so do not notify them.
             if let (Some(people), None) = (people_of(&news.channel), sorted_topic(&news.channel)) {
                 for user in &people[usize::from(people[0] == people[1])..] {
                     sink(Event::News { user, news });

@@ -24,7 +24,8 @@ use wiber_protocol::{
 const ORDERS: &str = "sample.orders";
 const SHIPMENTS: &str = "sample.shipments";
 const STOCK: &str = "sample.stock";
-/// [`ORDERS`] is created first and deleted last, so it shows whether anything is left.
+/// The sample's topics. [`ORDERS`] is created first and deleted last. So if it does not exist, nothing of the sample is
+/// left.
 const TOPICS: [&str; 4] = [ORDERS, SHIPMENTS, STOCK, "dead.sample.orders.shipping"];
 const GROUP: &str = "shipping";
 /// Only topics with this description are deleted.

@@ -179,7 +179,8 @@ impl Tail {
         let bytes = open.read()?;
         self.lines.feed(&bytes, |line| new.lines.push(line));
         new.has_more = bytes.len() == READ_BYTES;
-        // The old file is closed only when the new one exists. Until then, the old file may still grow.
+        // Switch to the new file only when it exists and the old file is read to its end. Until the new file exists,
+        // the writer may still append to the old one.
         if !new.has_more && named.is_some_and(|named| named != open.identity) {
             self.lines.finish(|line| new.lines.push(line));
             self.open = OpenFile::new(&self.path)?;

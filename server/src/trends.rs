@@ -88,7 +88,7 @@ impl Trends {
             .flatten()
             .copied()
             .collect();
-        // The current step may not have its sample yet.
+        // End the charts at the previous step if the current step has no sample yet.
         let last = samples.step - u64::from(!known.contains_key(&samples.step) && samples.step > 0);
         let [done_per_s, failed_per_s, waited_ms, ran_ms, oldest_ms] = [0, 1, 2, 3, 4].map(|at| {
             let steps = known.keys().take(1).flat_map(|first| *first..=last);

@@ -40,7 +40,8 @@ pub(crate) fn value(
             ));
         }
     };
-    // An empty result needs a content type. Otherwise it would mean that the job has no result.
+    // Give an empty result a default content type. An empty body without a content type would mean that the job has no
+    // result.
     let content_type = content_type.or_else(|| body.is_empty().then(|| usual_type.to_owned()));
     Ok(Some(
         content_type

@@ -2,8 +2,8 @@
 
 use crate::MS;
 
-/// If the wall clock and the monotonic clock drift apart by more than this plus a tenth of the elapsed time, somebody
-/// has set the wall clock.
+/// The tolerance for detecting that somebody has set the wall clock. The clock counts as set if the wall clock and the
+/// monotonic clock drift apart by more than this value plus a tenth of the elapsed time.
 const SET_NS: i64 = MS;
 
 /// A reading of both clocks of this machine.

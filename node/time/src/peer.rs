@@ -291,8 +291,8 @@ impl Peer {
         } = heard.answer.course.filter(|model| model.is_steady)?;
         let rate_ppb = i64::from(rate_ppb);
         let age = Interval::new((now_ns - heard.at_ns).max(0), (now_ns - heard.asked_ns).max(0));
-        // Widen the result, because this node's clock may run faster or slower than the peer's, so the measured age may
-        // be slightly wrong.
+        // The age of the peer's answer was measured with this node's clock, which may run faster or slower than the
+        // peer's. So the age may be slightly wrong. Widen the result by the error that this can cause.
         let mistaken_ns = drifted(drifted(age.hi, MAX_RATE_PPB), rate_ppb).abs();
         Some(clock_model::announced(self.offset(now_ns)?, ahead_ns, rate_ppb, age).widened(mistaken_ns + 1))
     }
@@ -317,8 +317,8 @@ impl Peer {
         Some(self.filter.best(now_ns, self.drift.rate_ppb())?.delay_ns)
     }
 
-    /// Tells the failure detector that a pause of this process has ended. Otherwise, the peer would be suspected,
-    /// because no answers were received during the pause.
+    /// Tells the failure detector that a pause of this process has ended. This process received no answers during the
+    /// pause, so without this call the detector would suspect the peer.
     pub fn note_pause(&mut self, now_ns: i64) {
         self.phi.note_pause(now_ns);
     }

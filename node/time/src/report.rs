@@ -74,8 +74,8 @@ impl ClockSync {
         self.oddity(own_ns)
     }
 
-    /// Returns a warning if cluster time is far ahead of the wall clocks. That state lasts only until a majority of
-    /// nodes has detected it. Nodes of older releases never detect it.
+    /// Returns a warning if cluster time is far ahead of the wall clocks. Cluster time is set back once a majority of
+    /// the nodes has detected this. Nodes of older releases never detect it.
     fn oddity(&self, own_ns: i64) -> Option<String> {
         let wall_lead_ns = own_ns.saturating_add(self.view().agreement?.middle());
         (wall_lead_ns < -STEP_NS).then(|| {

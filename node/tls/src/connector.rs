@@ -123,8 +123,8 @@ impl Connector {
 
     /// Returns how many round trips [`Self::open_and_log_in`] takes.
     pub fn round_trips(&self) -> u32 {
-        // Add two round trips for asking whether the node accepts a password without TLS: the question, and a new
-        // connection.
+        // A password that may be sent without TLS costs two more round trips: one to ask the node whether it accepts
+        // such a password, and one to open a new connection afterwards.
         let asking = 2 * u32::from(self.may_send_in_clear());
         1 + u32::from(self.tls.is_some()) + u32::from(self.credentials.is_some()) + asking
     }

@@ -83,8 +83,8 @@ impl Credentials {
     /// Returns whether the password matches `hash`, which may be a SHA-256 or a PBKDF2 hash. Takes as long as computing the
     /// hash.
     pub fn has_hash(&self, hash: &str) -> bool {
-        // The comparison need not take constant time: its timing can reveal at most the hash. For a salted hash, the
-        // timing reveals nothing to somebody who lacks the salt.
+        // The comparison need not take constant time, because it compares hashes: its timing can reveal at most the
+        // hash, not the password. For a salted hash, the timing reveals nothing to somebody who lacks the salt.
         match hash.split(':').collect::<Vec<_>>()[..] {
             ["pbkdf2-sha256", rounds, salt, _] => rounds
                 .parse()

@@ -22,7 +22,8 @@ pub(crate) fn needs_tls() -> io::Error {
 pub fn explain(error: io::Error) -> io::Error {
     match tls_error(&error) {
         None => error,
-        // A port at its limit of connections answers in plain text, so this failure may be temporary.
+        // Do not report this failure as permanent. A TLS port also answers in plain text while it is at its limit of
+        // connections, so a retry may succeed.
         Some(Error::InvalidMessage(_)) => io::Error::other(
             "the answer is not TLS: the node runs without `tls:`, or has too many connections",
         ),

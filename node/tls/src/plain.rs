@@ -17,9 +17,13 @@ const TLS_START: &[u8] = &[22, 3, 1, 0, 0];
 /// The fatal alert `handshake_failure` (RFC 8446, section 6), with which a node without TLS answers a TLS record.
 pub const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
 
-/// Returns `(new connection to the peer of socket, whether the password may be sent on it)`. The flag is true if the node
-/// has answered that it has users and no TLS. It is false if the node offers TLS and requires no login. In all other cases,
-/// the call fails.
+/// Asks the node at the other end of `socket` whether to send the password without TLS. Returns a new connection to
+/// that node, and a flag:
+///
+/// - `true`: send the password, because the node has users and no TLS.
+/// - `false`: do not send it, because the node offers TLS and requires no login.
+///
+/// Fails in all other cases.
 pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpStream, bool)> {
     static WARNED: [Once; 2] = [const { Once::new() }; 2];
     // Reconnect by address, because the host name may resolve to another machine the next time.

@@ -27,7 +27,8 @@ fn isolated_line(line: &str) -> String {
                 letter
             }
             '\r' if open > 0 => ' ',
-            // The listed characters up to U+2029 end a paragraph, which also ends every isolate.
+            // Replace two kinds of characters. Those up to U+2029 end a paragraph, and would thereby end the
+            // surrounding isolate. The others force a direction, or begin or end an isolate.
             '\u{1c}'..='\u{1e}' | '\u{85}' | '\u{2029}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '�',
             _ => letter,
         });

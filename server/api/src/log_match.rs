@@ -49,7 +49,8 @@ fn last_shared(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
 /// Returns the uncommitted entries of `status` that are missing from `log`. `term` is the term of the node that has `log`.
 fn lacking_in(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries> {
     let shared = last_shared(&terms(status), log)?.max(status.commit_index);
-    // Within the same term, a longer log only means that its report is newer.
+    // Entries count as missing only if the log of `status` ends in a term before `term`. If it ends in the same term
+    // and is longer than `log`, its report is just the newer one.
     (shared < status.last_log_index && last_term(status) < term).then(|| Entries {
         first_index: shared + 1,
         count: status.last_log_index - shared,
@@ -102,7 +103,8 @@ impl Reference {
         self.last_index.saturating_sub(shared.max(status.commit_index))
     }
 
-    /// Returns the node's entries that the leader will replace. Without a leader, any entry may still be committed.
+    /// Returns the node's entries that the leader will replace. Returns `None` without a leader, because any entry may
+    /// then still be committed.
     pub fn doomed(&self, status: &NodeStatus) -> Option<Entries> {
         lacking_in(&self.terms, self.led_term?, status)
     }

@@ -226,8 +226,8 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
     };
     let (mut statuses, mut down) = (Vec::new(), Vec::new());
     for node in nodes {
-        // Count such a process as down. If it has a member's name but another data folder, the real member cannot be
-        // running.
+        // A live process that is deposed or takes no part in the cluster counts as down. This also holds for a process
+        // with a member's name but another data folder, because the real member cannot be running then.
         let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
         if node.frozen || node.repair.is_some() || takes_no_part || !node.runs() {
             down.push(node.id.as_str());

@@ -18,7 +18,8 @@ use crate::words::real;
 
 const MIN_FACTOR: f64 = 2.0;
 const MIN_INCREASE_MS: f64 = 100.0;
-/// A busy machine or a slow disk adds this much to any job, so a smaller increase counts only after a deploy.
+/// The minimum increase of the running time that counts as a slowdown without a deploy. A busy machine or a slow disk
+/// can add this much to any job.
 const BUSY_MACHINE_MS: f64 = 250.0;
 /// The minimum duration of a rise, and of the history before it. A shorter rise is only a spike, and a shorter history is a
 /// single burst of jobs. After a deploy, `MIN_LASTING_AFTER_DEPLOY_MS` applies instead.
@@ -26,7 +27,8 @@ const MIN_LASTING_MS: i64 = 120_000;
 const MIN_LASTING_AFTER_DEPLOY_MS: i64 = 30_000;
 /// The first worker of a version may join this long before the rise.
 const DEPLOY_LEAD_MS: f64 = 120_000.0;
-/// During a deploy, this much time can pass without any job ending. The rise then seems to start before the new version.
+/// A deploy still explains a rise if it comes up to this long after the rise's estimated time. During a deploy, this
+/// much time can pass without any job ending, so the rise can seem to start before the new version.
 const DEPLOY_GAP_MS: i64 = 120_000;
 /// An intermediate level that is shorter than this counts as part of the rise, as in a rolling deploy.
 const MAX_RAMP_MS: i64 = 900_000;
@@ -111,8 +113,8 @@ impl RunningTime {
     pub fn of(queue: &str, name: &NameFigures, marks: &[VersionMark], now_ms: i64) -> Option<Self> {
         let periods = levels::periods(name, now_ms);
         let levels = levels::divide(&periods);
-        // Also search without the newest rising levels, so that a spike on top of a slowdown does not hide the
-        // slowdown.
+        // If no slowdown leads to the newest level, drop the newest rising levels one by one and search again.
+        // Otherwise a short spike on top of a slowdown would hide the slowdown.
         let rises = levels
             .windows(2)
             .rev()
@@ -167,8 +169,9 @@ fn pooled(levels: &[Level]) -> Sample {
     levels.iter().map(|level| level.all).sum()
 }
 
-/// Returns whether the last of `levels` is a baseline that is much faster than `now`. A short dip, a run of fast jobs by
-/// chance, and a time in which jobs failed at once do not count.
+/// Returns whether the last of `levels` can serve as the baseline: a usual running time that is much faster than `now`.
+/// These do not count as a baseline: a short dip, a run of jobs that were fast by chance, and a time in which jobs
+/// failed at once.
 fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
     let is_fast =
         |level: &Level| now.mean() >= (level.mean() * MIN_FACTOR).max(level.mean() + MIN_INCREASE_MS);
@@ -226,7 +229,8 @@ impl Rise {
         let part_ms = |of: Period, share: f64| (real(of.end_ms - of.start_ms) * share.clamp(0.0, 1.0)) as i64;
         let (fast, slow) = (before.last, after[0].first);
         Self {
-            // Also subtract the running time, because an attempt is counted when it ends.
+            // Also subtract the running time (`slow_ms`). An attempt is counted when it ends, so the first slow attempt
+            // began that much earlier.
             earliest_ms: fast.end_ms + part_ms(slow, 1.0 - slow_share(slow) - doubt(slow))
                 - part_ms(fast, slow_share(fast) + doubt(fast))
                 - (DEPLOY_LEAD_MS + slow_ms) as i64,

@@ -177,7 +177,8 @@ pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<M
         statuses.extend(&node.status);
         answers.push(node.answer());
     }
-    // While it is unclear which cluster is the right one, keep the last known members.
+    // Use only the live statuses that the census trusts. If the nodes report several clusters and the right one is
+    // unclear, it trusts none. The members then come from the last statuses of the nodes that are not live.
     let live = Census::of_statuses(&answers).trusted(&live).unwrap_or_default();
     MemberList::newest(&live, &earlier)
 }

@@ -44,8 +44,8 @@ impl Table {
         let mut compressed = Vec::new();
         // Fonts and recordings are compressed already.
         if !matches!(content_type, "font/woff2" | "application/octet-stream") {
-            // The best compression takes half a minute for all files, so a debug build uses it only for the first page's
-            // code.
+            // The best compression takes half a minute for all files. So a debug build uses a faster setting for all
+            // wasm files except `main.wasm`, which the first page needs.
             let is_best =
                 env::var("PROFILE")? == "release" || !url.ends_with("wasm") || url.ends_with("/main.wasm");
             let quality = if is_best { 11 } else { 5 };

@@ -47,7 +47,7 @@ pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(Str
     let mut output = Bindgen::new()
         .input_path(main)
         .web(true)?
-        // The parts import the main module's table and stack pointer.
+        // Keep the linker's exports, because the split-off parts import the main module's table and stack pointer.
         .keep_lld_exports(true)
         .demangle(false)
         .remove_name_section(true)

@@ -30,7 +30,8 @@ const PAUSE_STEP: Duration = Duration::from_millis(5);
 /// Why a cursor delivers nothing more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// The topic has just received its first record. The client needs the new epoch before it saves an offset.
+    /// The topic has just received its first record, which changes its epoch. The client must learn the new epoch
+    /// before it saves an offset.
     FirstRecord,
     /// Records were deleted before the client got them, or the topic or the cluster was replaced.
     Loss,

@@ -16,7 +16,8 @@ use tokio_rustls::rustls::{
 
 use super::refusal::Refusal;
 
-/// The minimum length of a secret. Any user could guess a shorter secret from their own token (RFC 7518, section 3.2).
+/// The minimum length of a secret (RFC 7518, section 3.2). Every user holds a token that the secret has signed, and
+/// could use that token to guess a shorter secret.
 const MIN_SECRET_BYTES: usize = 32;
 /// How far the signer's clock may be ahead when it sets `nbf`.
 const LEEWAY_S: u64 = 10;
@@ -116,7 +117,8 @@ fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
 
 fn public_key(pem: &str) -> Option<DecodingKey> {
     let info = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?;
-    // The raw key is a suffix of `info`, and its encoding is unique. So find the suffix that encodes to `info` again.
+    // Extract the raw key from `info` without parsing it. The raw key is a suffix of `info`, and a key has only one
+    // encoding. So try each suffix, and take the one that encodes to `info` again.
     let key_for = |algorithm| {
         let mut ends = (0..info.len()).map(|start| &info[start..]);
         ends.find(|key| public_key_to_spki(&algorithm, key) == info)

@@ -167,7 +167,7 @@ impl Account {
             ..
         } = self.limits;
         let (per_s, unit_bytes) = match pace {
-            // A command and its frame each count as one unit of input.
+            // A command and its frame each count as one unit of input, so a request in its own frame costs two units.
             WaitingRateLimit::Input => (
                 messages_per_s.saturating_add(reads_per_s).saturating_mul(4),
                 (size_bytes / 16).max(4 << 10),

@@ -52,8 +52,8 @@ impl Refusal {
     pub(super) const SLOW: Self = Self::new(3008, Cause::Slow, "slow");
     pub(super) const RECONNECT: Self = Self::ordinary(3010, "insufficient state");
     pub(super) const NO_PONG: Self = Self::ordinary(3012, "no pong");
-    /// Does not use the protocol's code 3504, after which the client would never reconnect. Some of the user's counted
-    /// sockets may already be dead.
+    /// The close code for a user with too many sockets. It lets the client reconnect, because some of the counted
+    /// sockets may already be dead. After the protocol's own code 3504, the client would never reconnect.
     pub(super) const TOO_MANY_SOCKETS: Self =
         Self::new(3013, Cause::Sockets, "this user has too many sockets: close one");
     pub(super) const CROWDED: Self = Self::new(
@@ -127,7 +127,8 @@ impl Refusal {
         matches!(self.code, 100 | 111)
     }
 
-    /// Converts the refusal so that the socket stays open, because only the token of one subscription is wrong.
+    /// Turns a code that would close the socket into an error for one subscription. The socket stays open, because only
+    /// that subscription's token is wrong.
     pub(super) fn for_subscription(mut self) -> Self {
         if self.closes() {
             self.code = Self::DENIED.code;

@@ -14,8 +14,8 @@ use wiber_protocol::{
 
 /// The prefix of a user's personal channel, `#<user>`. This channel is not a topic.
 pub(super) const PERSONAL_PREFIX: &str = "#";
-/// The prefixes of the topics that Wiber creates itself. Hidden topics are not listed, because their names are invalid
-/// anyway.
+/// The prefixes of the topics that Wiber creates itself. Hidden topics need no entry here, because their names are
+/// rejected as invalid anyway.
 const OWN_PREFIXES: [&str; 6] = ["dead.", RESULTS_PREFIX, "_inbox.", "_INBOX.", "sample.", "scene."];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]

@@ -112,7 +112,8 @@ impl Roster {
             .account
             .subscriptions
             .fetch_update(Relaxed, Relaxed, |count| (count < max).then(|| count + 1));
-        // The error is temporary, because the user's dead sockets still count for a while.
+        // Refuse with a temporary error, so that the client tries again. The subscriptions of the user's dead sockets
+        // still count for a while, so a later attempt may succeed.
         counted.map_err(|_| {
             Refusal::too_fast(Cause::Subscriptions, &format!("a user has {max} subscriptions"))
         })?;

@@ -37,7 +37,8 @@ pub(super) struct Session {
 }
 
 struct State {
-    /// Cancelled when the client sends a token with a valid signature. The first `connect` takes this value.
+    /// `Some` until the first `connect` command takes it. That command cancels it if the client's token has a valid
+    /// signature, so that the socket is no longer evicted as unauthenticated.
     verified: Option<CancellationToken>,
     expires_ms: i64,
     subscriptions: Vec<Subscription>,
@@ -71,8 +72,9 @@ impl Session {
                 .map_err(Refusal::for_connection),
             (Some((user, seat)), request) => self.serve(user, seat, id, request).await,
             (None, _) if self.state.lock().verified.is_some() => Err(Refusal::OUT_OF_TURN),
-            // Answer with an error and keep the socket open. Some SDKs subscribe before `connect` is answered, and
-            // closing the socket would keep them from fetching a new token.
+            // `connect` has failed, and this command was sent after it: some SDKs subscribe before `connect` is
+            // answered. Answer with an error and keep the socket open, because closing it would keep these SDKs from
+            // fetching a new token.
             (None, _) => Err(Refusal::EXPIRED_TOKEN),
         };
         match done {

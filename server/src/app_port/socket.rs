@@ -162,7 +162,8 @@ impl UserSocket {
     fn keep_time(&mut self) -> Result<Instant, Refusal> {
         let (now, valid_ms) = (Instant::now(), self.session.expire()?);
         if now >= self.ping_at {
-            // A late answer is excused if the ping is queued behind records, or if the answer is queued behind commands.
+            // Do not close the socket for a missing pong if the delay has a harmless cause: the ping may be queued
+            // behind records that the client is still reading, or the pong behind commands that have not run yet.
             let is_excused = self.running.is_some()
                 || !self.commands.is_empty()
                 || self.session.mailbox.connection.resumed_at() > self.unanswered_since;

@@ -34,8 +34,9 @@ use crate::{
 
 /// Maximum number of topics that are cached in one period. For further topics, the gateway asks the cluster at each use.
 const MAX_KNOWN_TOPICS: usize = 20_000;
-/// Maximum number of concurrent strong reads for users. A node answers the reads of a connection one after the other, even
-/// if their callers have given up. So this limit bounds how many reads of users can delay a read of the backend.
+/// Maximum number of concurrent strong reads for users. A node answers the reads of a connection one after the other,
+/// even if their callers have given up. So a read of the backend may have to wait behind users' reads, and this limit
+/// bounds their number.
 const STRONG_TURNS: usize = 4;
 const LOCAL_TURNS: usize = 16;
 /// A read that gets no concurrency permit within this time is refused, because its SDK would give up before the answer.
@@ -162,8 +163,9 @@ impl Store {
             return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
-                // Never use the cache for history requests. They rely on the strong read of the queue check, because
-                // without a majority a topic's offset range can be outdated.
+                // For a history request, skip the cache and always run the queue check. That check is a strong read, so
+                // it fails without a majority. History relies on this, because a topic's offset range can be outdated
+                // without a majority.
                 || right != Right::History && self.is_plain(channel)
                 || !self
                     .queue_check

@@ -12,8 +12,8 @@ use super::{
 
 /// Maximum size of the claim `info`. The limit exists because every gateway keeps the `info` of each present client.
 const MAX_INFO_BYTES: usize = 1 << 10;
-/// How far a token's issue time (`iat`) may be in the future. A later time would keep the token valid after its user is
-/// removed.
+/// How far a token's issue time (`iat`) may be in the future. Removing a user revokes only the tokens issued before the
+/// removal, so a token with a future `iat` would stay valid.
 const MAX_AHEAD_MS: i64 = 10_000;
 /// The latest accepted `exp`: the year 10000. A later value must have been given in milliseconds by mistake, and would never
 /// expire.
@@ -21,7 +21,7 @@ const LATEST_EXP_MS: i64 = 253_402_300_800_000;
 /// An SDK is told to refresh its token this long before `exp`. A short-lived token is refreshed after three quarters of its
 /// remaining time.
 const REFRESH_MARGIN_MS: i64 = 30_000;
-/// Timers of some SDKs overflow beyond 2³¹ ms.
+/// The longest time until a refresh that an SDK is told. The timers of some SDKs overflow beyond 2³¹ ms.
 const MAX_TTL_S: u32 = 2_000_000;
 
 /// A time of a token, in Unix milliseconds. The claim has seconds, and may have a fraction.

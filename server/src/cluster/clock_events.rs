@@ -108,8 +108,8 @@ pub(super) fn of_clock(
     events
 }
 
-/// Explains the jump of a restarted node's Lamport clock, once for each process. The event belongs to the start of the
-/// process, whose term is unknown.
+/// Returns the event that explains the jump of a restarted node's Lamport clock, once for each process. The event gets
+/// term 0, because the jump happened at the start of the process, and the term at that time is unknown.
 pub(super) fn of_lamport_start(before: Option<&NodeStatus>, after: &NodeStatus) -> Option<EventText> {
     let start = after.clock.lamport_start.filter(|start| *start > 0)?;
     let is_new = before.is_none_or(|before| before.clock.lamport_start != Some(start));

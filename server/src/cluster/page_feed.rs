@@ -26,7 +26,8 @@ use super::pace::{Urgency, of_status};
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(IDLE_FRAME_MS as u64);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-/// How many frames with log positions may be sent ahead of [`BUSY_INTERVAL`].
+/// The burst size for frames with log positions. This many extra frames may be sent at once before the limit of one
+/// frame per [`BUSY_INTERVAL`] applies.
 const BURST: u32 = 6;
 
 /// The frames for one page.
@@ -39,7 +40,7 @@ pub(crate) struct PageFeed {
     urgency: Urgency,
     nodes_sent_at: Instant,
     trace_sent_at: Instant,
-    /// The time at which the whole burst is available again.
+    /// The time at which the page may again get a full `BURST` of frames with log positions.
     rested_at: Instant,
 }
 

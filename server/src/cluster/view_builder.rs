@@ -53,8 +53,9 @@ struct TrackedNode {
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
     /// not change.
     is_removed: bool,
-    /// `(process id, whether the node gave the reason itself, standing)` at the time when a cluster event explained why
-    /// the node takes no part in the cluster. If any of the three values changes, a new event is listed.
+    /// Set when a cluster event has explained why the node takes no part in the cluster. Holds the values of that
+    /// moment: `(process id, whether the node gave the reason itself, standing)`. If any of them changes, a new event
+    /// is listed.
     explained: Option<(u32, bool, Standing)>,
 }
 

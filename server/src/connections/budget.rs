@@ -27,12 +27,13 @@ const SPARED_BYTES: usize = 8 << 20;
 #[derive(Default)]
 pub(super) struct Budget {
     total: AtomicUsize,
-    /// This counter and the next two are the parts of `total` that are freed even if no client reads.
+    /// `receiving`, `held_back` and `reserved` count the memory that is freed even if no client reads.
     receiving: AtomicUsize,
     held_back: AtomicUsize,
     reserved: AtomicUsize,
-    /// One queue for each kind of `Need`. The heads of the queues take turns. So many new streams cannot delay a request, or
-    /// a stream whose client has read its earlier records.
+    /// One queue for each kind of `Need`, and a separate one for a client's first record. The heads of the queues take
+    /// turns. So even a crowd of new streams cannot hold up a request, or a stream whose client has read its earlier
+    /// records.
     queues: [Mutex<()>; 5],
     turn: Mutex<()>,
     awaited: AtomicUsize,
@@ -121,7 +122,8 @@ impl Budget {
     /// Waits until enough of the budget is free, and reserves it. `is_first` is true for the client's first
     /// reservation.
     pub(super) async fn reserve(self: &Arc<Self>, need: Need, is_first: bool) -> Reservation {
-        // A record exists twice for a moment: as received, and parsed or as output.
+        // The reserved sizes allow for two copies of the data. A record exists twice for a moment: as received, and in
+        // its parsed or encoded form.
         let (queue, bytes, limit) = match need {
             Need::Record => (usize::from(is_first), (4 << 20) + self.extra_bytes, MAX_BYTES),
             Need::Jobs => (2, (8 << 20) + self.extra_bytes, MAX_BYTES),
@@ -129,7 +131,8 @@ impl Budget {
             Need::LargePage(bytes) => (4, (2 * bytes).max(self.extra_bytes), MAX_BYTES - SPARED_BYTES),
         };
         let _first = self.queues[queue].lock().await;
-        // A large page may wait long for slow readers, and must not stop the other queues meanwhile.
+        // A large page does not take the turn that the other queues share. It may wait long for slow readers to free
+        // memory, and would block those queues meanwhile.
         let _turn = match need {
             Need::LargePage(_) => None,
             _ => Some(self.turn.lock().await),
@@ -139,8 +142,8 @@ impl Budget {
         loop {
             let released = self.released.notified();
             let within = |reserved: usize| {
-                // If nothing else is reserved, ignore the memory of half-received lines. Freeing that memory needs a
-                // reservation, so it must not block the first one.
+                // Half-received lines can be completed and freed only with a reservation. If their memory blocked every
+                // reservation, nothing could proceed. So ignore that memory while nothing else is reserved.
                 let ignored = if reserved == 0 {
                     self.receiving.load(SeqCst)
                 } else {

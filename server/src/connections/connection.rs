@@ -29,8 +29,8 @@ const AHEAD_BYTES: usize = 2 << 20;
 const SCARCE_AHEAD_BYTES: usize = 8 << 10;
 /// A client that has read nothing for this long is disconnected if other clients need its memory or its connection.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Used instead of `PATIENCE` for a client that has resumed reading after a pause. TCP shows the progress of a slow reader
-/// only in large steps.
+/// Used instead of `PATIENCE` for a client that has resumed reading after a pause. It is longer, because TCP shows a
+/// slow reader's progress only in large steps, and the reader looks stalled in between.
 const SLOW_PATIENCE: Duration = Duration::from_secs(8);
 /// The wait before a reader reconnects to a node grows by one step for every `CROWD` open connections.
 const CROWD: usize = 1_000;
@@ -133,8 +133,8 @@ impl Connection {
         })
     }
 
-    /// Waits for a permit to read a page of missed records. A client with many subscriptions has only one entry in the
-    /// queue for permits.
+    /// Waits for a permit to read a page of missed records. Takes the connection's own permit first and the shared one
+    /// second. So a client with many subscriptions has only one entry in the shared queue.
     pub(crate) async fn catch_up_turn(&self) -> impl Send {
         (
             self.catching_up.acquire().await,

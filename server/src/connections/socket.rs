@@ -40,7 +40,8 @@ impl CountedSocket {
         all: &Arc<Connections>,
         slot: OwnedSemaphorePermit,
     ) -> Self {
-        // Ignore an error. Without the option, a slow client only has to read somewhat faster to stay connected.
+        // Ignore an error, because the option is not essential. Without it, the kernel reports progress in larger
+        // steps, so a slow client has to read somewhat faster to stay connected.
         #[cfg(target_os = "linux")]
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
         let (connection, id) = (

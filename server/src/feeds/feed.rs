@@ -69,8 +69,8 @@ impl Numbering {
         }
     }
 
-    /// Returns whether a node still has an earlier topic of the same name. In log format 1, every topic reports 0 as the
-    /// index of its creation.
+    /// Returns whether the node that reported `origin` still has an earlier topic of the same name. The comparison uses
+    /// the node's applied index, because in log format 1 every topic reports 0 as the index of its creation.
     pub(super) fn is_later_than(&self, origin: OriginLine) -> bool {
         origin.created_index.is_some() && origin.applied_index < self.earliest
     }
@@ -221,7 +221,8 @@ impl Feed {
             && cluster == Some(&state.numbering.cluster)
     }
 
-    /// Returns why the feed must end if `end` shows that it is outdated. The feed's own node may not have reported this yet.
+    /// Returns why the feed must end, if the topic's `end` shows that the cluster was replaced or the offsets
+    /// restarted. `end` may show this before the feed's own node reports it.
     pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<Ending> {
         let (state, origin) = (self.0.lock(), end.origin);
         if state.numbering.cluster != end.cluster {
@@ -250,8 +251,8 @@ pub(super) struct Seat {
     feed: Arc<Feed>,
     id: SeatId,
     pub position: u64,
-    /// Records below this position were stored before the reader joined. Only a read of the log can show whether they still
-    /// exist.
+    /// Records below this position were stored before the reader joined. They may have been deleted since, so the
+    /// reader must get them from the log.
     floor: u64,
     /// The reader's key, and the position up to which records of other keys were skipped without waking the reader.
     key: Option<(Arc<str>, Arc<AtomicU64>)>,

@@ -61,7 +61,9 @@ async fn publish(stage: &Stage, leader: &str, numbers: RangeInclusive<u64>) -> a
     Ok(())
 }
 
-/// Splits the end of the log into found and fetched entries. An entry of a newer term has replaced a found one.
+/// Splits the end of the log into the entries that the node found on its disk and those that it fetched. An entry with
+/// a newer term than the disk's last one counts as fetched even at an index that the disk had, because it has replaced
+/// the entry there.
 fn split(tail: &[EntryMark], disk: RecoveredLog) -> (&[EntryMark], &[EntryMark]) {
     tail.split_at(
         tail.partition_point(|entry| entry.index <= disk.last_index && entry.term <= disk.last_term),

@@ -245,7 +245,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Undoes all changes. A gateway that shuts down stops its nodes anyway, and starts none.
+    /// Undoes all changes. During a shutdown, the target node is not revived, because the gateway then stops its nodes
+    /// anyway and starts none.
     pub(super) async fn clear(&self, closing: &CancellationToken) {
         self.report("A fault is not healed", self.heal().await);
         if !closing.is_cancelled() {

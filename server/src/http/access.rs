@@ -112,7 +112,8 @@ pub(super) async fn check(
             .grant(token)
             .or_else(|| access.keyring.session(token))
     });
-    // A ticket's restrictions also apply on the gateway's own machine, because developers test tickets there.
+    // Check a ticket even for a request from the gateway's own machine, which needs no credentials. Developers test
+    // their tickets there, and must see the same restrictions.
     let grant = match grant.map(Ok).or(ticket).transpose() {
         Ok(grant) => grant,
         Err(denied) => {
@@ -173,8 +174,8 @@ pub(super) async fn check(
         Err(denied) if accepts_html(&request) => login.refuse(&request, &denied),
         Err(denied) => {
             let mut error = refusal(&request, &denied);
-            // Add the status to the body, because the page reads a server function's status from there. Without it, the
-            // page would retry a publish.
+            // Add the HTTP status to the body, because the page reads the status of a server function's error from the
+            // body. Without it, the page would retry a refused publish.
             let path = request.uri().path();
             let is_derived = |route: &Route| route.path == path && route.rest.is_some();
             if path.starts_with("/api/fn/") && !routes.iter().any(is_derived) {
@@ -237,7 +238,9 @@ fn role_of(place: &RequestOrigin, grant: Option<&Grant>, has_token: bool) -> Res
     }
 }
 
-/// Returns whether a page is the right answer. Some HTTP libraries, such as Java's, accept `text/html` and `*/*` by habit.
+/// Returns whether to answer with an HTML page. `Accept: text/html` alone does not prove that the client is a browser:
+/// some HTTP libraries, such as Java's, send it together with `*/*` by default. Under `/api/`, such a request counts as
+/// a script's, as does one with a JSON body.
 pub(super) fn accepts_html(request: &Request) -> bool {
     let has = |name, text| {
         request

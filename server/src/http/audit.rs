@@ -67,7 +67,8 @@ const ROUTINE: &[&str] = &[
     "/login",
     "/logout",
 ];
-/// The suffixes of the paths whose argument `id` is part of a message. Audit lines must not show this argument.
+/// The suffixes of the paths whose argument `id` is a job's id. That id is part of a message, so audit lines must not
+/// show it.
 const JOB_REQUESTS: [&str; 4] = [
     "/job/cancel",
     "/job/retry",
@@ -203,7 +204,8 @@ pub(super) fn note_arguments(request: Request) -> Request {
     let Some(line) = request.extensions().get::<AuditLine>() else {
         return request;
     };
-    // Exclude the routes of groups: for a group named `job`, a path also ends in `/job/cancel`.
+    // A group's route is not one of the `JOB_REQUESTS`, but can look like one: for a group named `job`, the path also
+    // ends in `/job/cancel`. So exclude these routes.
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let is_of_group = route.is_some_and(|route| route.contains("/api/groups/"));
     let mut arguments = Arguments {

@@ -86,7 +86,8 @@ pub(super) async fn limit(
         }))
     });
     let response = next.run(super::audit::note_arguments(request)).await;
-    // Each handler reports a failed read differently. Server functions, for example, report it as invalid arguments.
+    // If the body was too large, replace the handler's answer, so that all routes report this in the same way. Each
+    // handler has its own error for a failed read: server functions, for example, report invalid arguments.
     if was_too_large.load(Ordering::Relaxed) {
         too_large(max_bytes).into_response()
     } else {

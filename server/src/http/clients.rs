@@ -177,7 +177,8 @@ pub(super) async fn change_consumer(
         },
     )
     .await?;
-    // The reset of an unknown consumer gets "no responders", which has no body.
+    // A reply that is not JSON means that the consumer is missing: the reset of an unknown consumer gets "no
+    // responders", which has no body.
     let answer: Value = serde_json::from_str(&reply.text).map_err(|_| missing())?;
     let Some(reason) = answer["error"]["description"].as_str() else {
         return Ok(());

@@ -1,5 +1,7 @@
-//! Adds `code` to every JSON error under `/api/`. This is a middleware, because errors come from handlers, from server
-//! functions and from other middlewares, and because the simple routes share handlers but must keep their form.
+//! Adds `code` to every JSON error under `/api/`.
+//!
+//! This is a middleware for two reasons. Errors come from handlers, from server functions and from other middlewares.
+//! And the simple routes share handlers with routes under `/api/`, but their errors must stay without `code`.
 
 use axum::{
     body::{Body, to_bytes},

@@ -117,8 +117,9 @@ async fn advance(client: &Client, merge: &mut Merge, limit: u64) -> Result<JobSe
                 }
             }
             Err(error) => {
-                // Fail the request only if the whole cluster is unavailable, so that the client retries. Otherwise skip
-                // this queue: its damaged records must not stop the search in the others.
+                // `Unavailable` can mean that the whole cluster is down, or only that this queue has damaged records.
+                // Look the queue up to tell these apart. If that fails too, fail the request, so that the client
+                // retries. Otherwise skip this queue, and go on searching the others.
                 if matches!(error, WorkError::Unavailable(_)) {
                     client.find_queue(&queue).await?;
                 }

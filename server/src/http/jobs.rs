@@ -112,7 +112,8 @@ async fn pull(
     let place = (wait_ms > 0)
         .then(|| connection.wait_for(Waiting::Pull))
         .transpose();
-    // At the limit of waiting clients, a worker still gets the records that are available now.
+    // If the limit of waiting clients is reached, pull without waiting. The worker then still gets the records that are
+    // available now.
     let wait = Duration::from_millis(if place.is_ok() { wait_ms } else { 0 });
     let pulled = group.pull(max, wait).await;
     // Report an unknown outcome as unavailable. The worker got no records, so it does not matter whether a node tried

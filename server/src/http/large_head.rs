@@ -62,8 +62,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ExplainLargeHead<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // Recognise hyper's 431 by its status line and its final `date` header. No response body ends like this, so a user's
-        // text cannot match.
+        // Recognise hyper's 431 by its status line at the start and its `date` header at the end. A response body with
+        // a user's text cannot be mistaken for it, because no body ends in `GMT` and an empty line.
         if let [head] = parts
             && head.starts_with(STATUS_LINE.as_bytes())
             && head.ends_with(b"GMT\r\n\r\n")

@@ -30,8 +30,9 @@ use crate::{
 
 /// How long a busy node may take to scan all topics. Then the next node is asked.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long an overview is cached, per topic that it covers: one second for 20,000 topics. This keeps the share of a
-/// node's time that open dashboard pages take independent of the number of topics.
+/// How long an overview is cached, per topic that it covers: one second for 20,000 topics. A scan of more topics takes
+/// longer and is repeated less often. So open dashboard pages take the same share of a node's time, whatever the number
+/// of topics.
 const REUSE_US_PER_TOPIC: u64 = 50;
 /// An overview that was built from listings is cached for its build time multiplied by this factor.
 const LISTED_REUSE_FACTOR: u32 = 20;

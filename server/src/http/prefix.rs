@@ -28,7 +28,7 @@ async fn strip(State(prefix): State<Prefix>, mut request: Request, next: Next) -
     }
     request.extensions_mut().insert(prefix.clone());
     let mut response = next.run(request).await;
-    // Leptos redirects a form to `/` if the browser sent no `Referer`.
+    // Add the prefix to a redirect to `/`. Leptos redirects a form there if the browser sent no `Referer`.
     if let Some(location) = response.headers_mut().get_mut(header::LOCATION)
         && *location == "/"
         && let Ok(start) = HeaderValue::try_from(prefix.0 + "/")
@@ -43,7 +43,7 @@ fn without_prefix(uri: &Uri, prefix: &str) -> Option<Uri> {
     let rest = target
         .strip_prefix(prefix)
         .filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
-    // A proxy that replaces `/wiber` with `/` sends two slashes.
+    // Reduce the leading slashes to one. A proxy that replaces `/wiber` with `/` turns `/wiber/api` into `//api`.
     let target = format!("/{}", rest.unwrap_or(target).trim_start_matches('/'));
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(target.parse().ok()?);

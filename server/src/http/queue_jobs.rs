@@ -98,11 +98,12 @@ async fn show(
     }
     let job = job.with_serial(ended.as_ref().and_then(|ended| ended.serial));
     let found = match Box::pin(job.get()).await {
-        // The job was deleted together with its queue.
+        // The job has ended, and was then deleted together with its queue. Answer with what the wait has returned.
         Ok(None) | Err(WorkError::NoSuchGroup) if ended.is_some() => Ok(ended),
         found => found,
     };
-    // At the limit of waiting clients, a client still gets a job that has already ended.
+    // If the limit of waiting clients kept this request from waiting, report that error. The exception is a job that
+    // has already ended, which needs no wait.
     if !matches!(&found, Ok(Some(record)) if record.state.has_ended()) {
         place?;
     }

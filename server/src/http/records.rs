@@ -259,7 +259,8 @@ pub(super) async fn read_page(
         .running_client()?
         .read_page_detailed(read)
         .await?;
-    // Treat a name that looks like a pattern as a topic only if it has messages.
+    // The name looks like a pattern. If no topic of exactly this name has ever had a message, assume that the client
+    // meant a pattern, and explain the mistake.
     if is_pattern && high_watermark == 0 {
         return Err(ApiError::invalid(
             "This path reads one topic, not a pattern: \

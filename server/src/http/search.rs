@@ -159,8 +159,8 @@ impl Source for Nodes<'_> {
         while from < self.end {
             let read = self.read.clone().from(ReadFrom::Offset(from)).limit(limit);
             match self.client.read_page_detailed(&read).await {
-                // Fail if this node ends before the searched range, because the records that it lacks would otherwise
-                // look deleted.
+                // Fail if the answering node's copy of the topic ends before the end that the search began with. The
+                // records that the node lacks would otherwise look deleted.
                 Ok(page) if page.high_watermark + 1 < self.end => {
                     let reason = "the topic was deleted during the search, or the node lags; try again";
                     return Err(ReadError::Unavailable(reason.to_owned()));

@@ -72,7 +72,8 @@ pub(crate) async fn serve(
     router: Router,
     closing: CancellationToken,
 ) {
-    // The acceptor itself has no limit, because at the limit a new connection can still replace an idle one.
+    // Give the acceptor no limit of its own. It would refuse a new connection at the limit, but the code below can
+    // still admit that connection by closing an idle one.
     let mut acceptor = Acceptor::new(listener, Semaphore::MAX_PERMITS, AtLimit::Close, closing.clone())
         .allowing_pauses(all.machines.clone());
     let limit = all.limits.connections();
@@ -95,7 +96,8 @@ pub(crate) async fn serve(
                 refuser.refuse(stream, limit);
                 continue;
             }
-            // An HTTPS client can read 503 only after a handshake.
+            // Over the limit with TLS: accept the connection only to answer 503, because an HTTPS client can read that
+            // answer only after a handshake.
             None if let Ok(permit) = tls_refusals.clone().try_acquire_owned() => (permit, too_many.clone()),
             None => continue,
         };
@@ -126,7 +128,8 @@ pub(crate) async fn serve(
                 if let Err(error) = ended {
                     tracing::debug!(%error, %peer, "connection closed with an error");
                 }
-                // Keep waiting, because an upgraded WebSocket continues in another task.
+                // Do not finish yet. After an upgrade, the WebSocket continues in another task, so this task must live
+                // until the connection closes.
                 std::future::pending::<()>().await;
             };
             tokio::select! {

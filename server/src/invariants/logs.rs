@@ -20,8 +20,9 @@ impl Committed {
         while self.0.len() > ENTRIES_KEPT {
             self.0.pop_first();
         }
-        // After a snapshot, the log can still hold uncommitted entries below the applied index. A log that contains the
-        // applied entry itself is committed up to there.
+        // Compare entries only if the node's log contains its last applied entry, because the log is then committed up
+        // to there. After a snapshot, the log may lack that entry and still hold uncommitted entries below the applied
+        // index.
         if !status
             .audit
             .is_some_and(|audit| has_entry(status, status.applied_index, audit.applied_term))

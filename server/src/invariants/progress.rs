@@ -23,8 +23,9 @@ pub(super) fn commit(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     Err(violation(facts, &[&now.id], Some(before.commit_index)))
 }
 
-/// Each stored record takes one offset, so the topics' newest offsets cannot rise by more than the number of new records.
-/// A smaller rise proves nothing: the other records may be in topics that are deleted or not listed.
+/// Checks that offsets have no gaps. Each stored record takes one offset. So the topics' newest offsets, added up,
+/// cannot rise by more than the number of new records. A smaller rise is no violation and does not count as a passed
+/// check: the other records may be in topics that are deleted or not listed.
 pub(super) fn offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     let stored = now.record_count.saturating_sub(before.record_count);
     let (mut rise, mut in_new_topics, mut largest) = (0, 0, (0, ""));

@@ -111,7 +111,8 @@ impl<'a> Operation<'a> {
     }
 
     pub(super) fn schema<T: JsonSchema>(&mut self) -> Value {
-        // Some generators of clients refuse the schema `true`, which means the same.
+        // Convert the schema to an object, so that `true` becomes the equivalent `{}`. Some generators of clients
+        // refuse the schema `true`.
         json!(self.generator.subschema_for::<T>().into_object())
     }
 

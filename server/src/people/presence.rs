@@ -111,7 +111,7 @@ enum Completeness {
     Complete,
     /// A frame is missing.
     Incomplete,
-    /// No frame is missing since a listing began.
+    /// The gateway is sending a listing of all its seats, and no frame has been missed since the listing began.
     Listing,
 }
 
@@ -122,7 +122,8 @@ struct Peer {
     knowledge: Completeness,
     /// The number of listings that have begun.
     listings: u64,
-    /// Each seat with the value of `listings` at its last `Join`.
+    /// The gateway's seats by their numbers. Each has the value of `listings` at its last `Join`. When a listing ends,
+    /// the seats with an older value were not listed, and are removed.
     seats: BTreeMap<u64, (Seat, u64)>,
     bytes: usize,
 }

@@ -127,8 +127,8 @@ impl Keyring {
         self.sessions.review();
         for role in UserRole::ALL {
             let read = TokenFile::new(&self.data_root, role).read();
-            // If the gateway has lost the permission to read the file, the file was probably replaced. Other errors may be
-            // temporary.
+            // Keep the old token after an I/O error, which may be temporary. The exception is a denied permission: the
+            // file was then probably replaced, so the old token is revoked.
             if let Err(TokenError::Io { source, .. }) = &read
                 && source.kind() != ErrorKind::PermissionDenied
             {

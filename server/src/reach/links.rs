@@ -42,8 +42,8 @@ impl TokenCommand {
                 .replace_token
                 .as_ref()
                 .is_some_and(|name| name == "all" || name == role.name());
-            // Replace only a token file that exists, so that a missing file stays an error. Otherwise, with a wrong
-            // `--data-root`, the old token would remain valid unnoticed.
+            // Replace only a token file that exists, so that reading a missing file fails below. With a wrong
+            // `--data-root`, creating the file would look like a success, while the real token stayed valid.
             if replaces && file.exists() {
                 file.write_new()?;
             }
@@ -100,8 +100,8 @@ pub(crate) fn announce_tokens(links: &str, logs_json: bool) {
     }
 }
 
-/// Compares standard error with the stream that systemd names. The variable alone proves nothing, because terminals of
-/// a desktop inherit it.
+/// Returns whether standard error goes to systemd's journal, by comparing it with the stream in `JOURNAL_STREAM`. That
+/// the variable is set proves nothing, because the terminals of a desktop inherit it.
 fn stderr_is_journal() -> bool {
     let stream = io::stderr()
         .as_fd()

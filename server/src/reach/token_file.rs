@@ -60,7 +60,8 @@ impl<'a> TokenFile<'a> {
             fs::create_dir_all(self.data_root)?;
             // A temporary file has the mode 0600 from the start.
             let mut file = NamedTempFile::new_in(self.data_root)?;
-            // If root replaces a token, the gateway's user must still be able to read it.
+            // Give the new file the old file's owner. If root replaces a token, the gateway's user must still be able
+            // to read it.
             if let Ok(old) = fs::metadata(&self.path) {
                 fchown(&file, Some(old.uid()), None)?;
             }

@@ -38,9 +38,15 @@ pub(crate) trait FromParams: Sized {
     fn from_params(params: &Params) -> Result<Self, ApiError>;
 }
 
-/// Implements [`FromParams`] for a struct whose fields are its parameters. Each field names the method of [`Params`] that
-/// reads it, and may go on with methods of the value. `null` gives the value for JSON's `null`, and `=> given` refuses a
-/// missing value. `with` turns on a constant of the trait. After `then`, a function checks the whole struct.
+/// Implements [`FromParams`] for a struct whose fields are its parameters.
+///
+/// Each field names the method of [`Params`] that reads it. Method calls on the value may follow, as in `limit:
+/// number().unwrap_or(50)`. The optional parts are:
+///
+/// - `[null <value>]` after a field: the value to use for JSON's `null`.
+/// - `=> given` after a field: refuses the request if the parameter is missing.
+/// - `with <CONSTANT>` after the fields: sets this constant of the trait to true.
+/// - `then <function>` at the end: checks the whole struct.
 macro_rules! from_params {
     ($type:ty {
         $($field:ident: $read:ident($($how:expr),*) $(.$map:ident($($with:expr),*))* $([null $null:expr])? $(=> $required:ident)?),+ $(,)?
@@ -217,7 +223,8 @@ impl Params {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), ToOwned::to_owned);
-        // Say in the error that the value is a string. Otherwise a number that was sent as a string would look valid.
+        // If a JSON string looks like another JSON value, such as `"5"`, say in the error that it is a string.
+        // Otherwise the error would seem to refuse a valid number.
         let is_quoted = self.noun == "key" && value.is_string() && text.parse::<Value>().is_ok();
         let (kind, text) = (if is_quoted { "the string " } else { "" }, shown(&text));
         Err(ApiError::invalid(format!(

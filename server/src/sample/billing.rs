@@ -36,7 +36,7 @@ const VERSIONS: [(&str, u64); 2] = [("1.4.0", 150), ("1.5.0", 900)];
 const DEPLOY_AFTER: Duration = Duration::from_secs(90);
 const DIGEST: &str = "digest";
 
-/// Returns the topics that the cluster may add to a queue.
+/// Returns the names of the queue's dead-letter topic and results topic, which the cluster may create by itself.
 pub(super) fn companions(queue: &str) -> [String; 2] {
     [
         format!("dead.{queue}.{QUEUE_GROUP}"),
@@ -44,7 +44,8 @@ pub(super) fn companions(queue: &str) -> [String; 2] {
     ]
 }
 
-/// Creates the queues. Returns false below log format 5, because a step would switch the cluster to it.
+/// Creates the queues. Below log format 5, creates nothing and returns false, because storing a job's step would switch
+/// the cluster to that format.
 pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
     match client.job(INVOICES, "any").get().await {
         Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => return Ok(false),
@@ -68,7 +69,8 @@ pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
 }
 
 pub(super) async fn run(client: &Client, stop: &CancellationToken) -> anyhow::Result<()> {
-    // A late request must not create a queue again after its removal.
+    // Forbid this client to create queues. Otherwise a late request could create a queue again after the sample was
+    // removed.
     let client = &client.creating_queues(false);
     let (invoices, mails, ()) = tokio::join!(
         Box::pin(work_on_invoices(client, stop)),

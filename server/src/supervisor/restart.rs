@@ -55,7 +55,8 @@ impl Supervisor {
         if !launcher.restart_nodes || !matches!(action, NodeAction::Stop | NodeAction::Kill) {
             return false;
         }
-        // `wiber-node@.service` skips its next start if it finds this file.
+        // If the gateway did not start the node, systemd may restart it. Write a marker file, which makes
+        // `wiber-node@.service` skip its next start.
         let marker = launcher.data_root.join(format!("{}.stopped", slot.id));
         if slot.process().is_some()
             && !slot.current.lock().by_gateway

@@ -132,8 +132,9 @@ fn at_start(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
         .filter_map(|rpc| rpc.received.or(rpc.returned))
         .chain(facts.own(id, EventKind::Append));
     let is_heard = asks || signs.any(|event| facts.shifts.time(event) <= over_us);
-    // Decide whether the node was running at the first step. During an outage, that is known only of the node that kept
-    // asking for votes.
+    // Decide whether the node was running at the election's first step. The node that first asked for votes was. Any
+    // other node is assumed to have been running, unless there was an outage or it started after the leader was last
+    // heard.
     let was_there = facts.first_actor() == Some(id)
         || !(facts.had_outage()
             || facts

@@ -1,7 +1,9 @@
-//! Joins the four events of an RPC, and aligns clocks by them.
+//! Joins the four events of an RPC (request sent and received, response sent and received), and aligns the nodes'
+//! clocks by them.
 //!
-//! The error of cluster time can exceed the time of a hop, so that a message seems to arrive before it was sent. Such a
-//! node's times are moved until request and response take equally long, as in NTP (RFC 5905, section 8).
+//! The error of a node's cluster time can exceed the time of a hop, so that a message seems to arrive before it was
+//! sent. In that case, the node's times are shifted until request and response take equally long, as in NTP (RFC 5905,
+//! section 8).
 
 use std::collections::BTreeMap;
 
@@ -81,7 +83,8 @@ pub(super) struct TimeCorrections<'a>(pub(super) BTreeMap<&'a str, i64>);
 impl<'a> TimeCorrections<'a> {
     /// Aligns every node that has exchanged messages with the node `reference`.
     pub(super) fn to(reference: &str, exchanges: &[Exchange<'a>]) -> Self {
-        // The shortest apparent times of a hop from the reference, and to it.
+        // For each node, the shortest apparent time of a hop: `[from the reference to the node, from the node to the
+        // reference]`.
         let mut shortest: BTreeMap<&str, [Option<i64>; 2]> = BTreeMap::new();
         let hops = exchanges
             .iter()

@@ -42,7 +42,8 @@ impl Excerpt {
         let others: Vec<_> = complete(&events, &self.roster, subject.lamport)
             .take(MAX_SAMPLES)
             .collect();
-        // Skip the second step too, because its start time is stored only in the record.
+        // Skip the first two steps. The second one has no usual duration, because its start time is stored only in the
+        // record, and the trace of the other messages lacks it.
         for span in way.spans.iter_mut().skip(2) {
             let alike = others.iter().flat_map(|(_, way)| way.spans.iter().skip(2));
             let alike = alike.filter(|other| other.step == span.step && other.node == span.node);

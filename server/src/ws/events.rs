@@ -207,7 +207,8 @@ impl Writer {
         named(&frame, &format!("retry: {RETRY_MS}\n{id}"))
     }
 
-    /// Returns the last event. An `EventSource` needs an id of the old cluster, so that its next request gets 410 and it gives up.
+    /// Returns the last event, which says that the cluster was replaced. If the stream has not sent an id yet, this
+    /// event gets an id of the old cluster. An `EventSource` sends that id when it reconnects, gets 410, and gives up.
     fn ended(&self) -> Bytes {
         let id = self.by_offset.is_none().then(|| self.id(0, 0, 0));
         named(&Frame::cluster_replaced(), &id.unwrap_or_default())

@@ -89,8 +89,9 @@ pub(super) fn frames(
                 () = &mut recreated => break,
                 event = socket.seat.member().next_detailed() => match event {
                     Some(_) if matches!(socket.seat.member().restart(), Some(Restart::Cluster { .. })) => break,
-                    // The node takes back the records that never reached the worker. Records of older log formats cannot be
-                    // given back.
+                    // The worker takes no more records, so drop this one. The node takes back the records that never
+                    // reached the worker. A record of an older log format has no receipt and cannot be given back, so
+                    // it is passed on.
                     Some(Detailed::Record(job)) if job.receipt.is_some() && (socket.is_draining || received.is_closed()) => continue,
                     Some(event) => socket.on_event(event),
                     None => return,
@@ -104,8 +105,8 @@ pub(super) fn frames(
                     match text.as_deref().map(MemberCommand::parse).transpose() {
                         Ok(command) => {
                             if command.is_none() {
-                                // Stop new deliveries. Otherwise the last answers would free capacity for jobs that no
-                                // worker would receive.
+                                // The client's input has ended, so stop new deliveries. Otherwise the client's last
+                                // answers would free capacity, and the node would send jobs that no worker receives.
                                 socket.handle.drain();
                             }
                             (has_input, socket.next) = (command.is_some(), command);
@@ -192,8 +193,8 @@ impl Socket {
     fn on_event(&mut self, event: Detailed<MemberEvent>) -> Frame {
         let event = match event {
             Detailed::Record(payload) => {
-                // On a redelivery, check that the client's machine still answers. A member whose machine has vanished
-                // would use up the attempts of its jobs.
+                // A redelivery may mean that the client's machine has vanished, so check that it still answers.
+                // Otherwise jobs would keep going to this member until their attempts are used up.
                 if payload.delivery > Some(1) {
                     self.connection.suspect();
                 }

@@ -42,8 +42,8 @@ const BATCH_BYTES: usize = 32 << 10;
 /// The side of a socket that takes the client's messages.
 pub(super) struct Input {
     pub commands: mpsc::Sender<Vec<u8>>,
-    /// Returns whether the client may still work on a record that it got up to this time. A busy worker does not read,
-    /// so no timeout applies to it.
+    /// Returns whether the client may still be working on a record that was delivered up to the given time. A busy
+    /// worker may not read its socket, so no timeout applies to it.
     pub is_busy: Box<dyn Fn(Instant) -> BoxFuture<'static, bool> + Send + Sync>,
 }
 
@@ -65,7 +65,8 @@ impl Pump {
     pub(super) async fn run(&mut self, frames: BoxStream<'static, Message>) {
         let mut frames = frames.fuse();
         let closed = self.exchange(&mut frames).await;
-        // A worker may close its socket right after its last commands. The frames end when those are done.
+        // A worker may close its socket right after sending its last commands. Let these commands finish: drop the
+        // input, and wait for the stream of frames, which ends when they are done.
         if self.input.take().is_some() && !self.revoked.is_cancelled() {
             if self.closing.is_cancelled() {
                 let confirmed = frames.by_ref().map(|frame| queue(frame, &mut self.socket));
@@ -191,9 +192,11 @@ pub(crate) fn on_grid(due: Instant) -> Instant {
 /// What [`Socket::receive`] returns.
 type Incoming = Option<Result<Received, Violation>>;
 
-/// Sends the frames that are ready, and receives a frame if `listens` is true. Also returns `Ready` if frames remain unsent
-/// or the stream of frames has ended. Returns `Pending` after an ordinary delivery, so that the pump does not poll all its
-/// futures a second time.
+/// Sends the frames that are ready, and receives a frame if `listens` is true. Returns:
+///
+/// - `Ready(Some(_))` with the result of receiving.
+/// - `Ready(None)` if frames remain unsent, or the stream of frames has ended.
+/// - `Pending` otherwise, even if frames were sent. This saves the pump from polling all its futures a second time.
 fn poll_traffic(
     socket: &mut Socket,
     frames: &mut Fuse<BoxStream<'static, Message>>,

@@ -75,7 +75,7 @@ pub(super) struct RecordsQuery {
     max_in_flight: Option<u32>,
     /// Maximum number of records that this member receives in all.
     limit: Option<u64>,
-    /// With `group`, the name of the worker in the records of a queue's jobs.
+    /// With `group`, the name of the worker, which the details of a queue's jobs show.
     worker: Option<String>,
     /// With `worker`, the version of its program.
     worker_version: Option<String>,
@@ -266,7 +266,8 @@ pub(super) async fn open(
         query.keep_group_settings(&messages, &pattern).await?;
     }
     if let Some((group, options)) = query.membership()? {
-        // Check the cluster's id first, because joining would create the group.
+        // Check the cluster's id before joining. If the cluster was replaced, joining would create the group in the new
+        // cluster.
         if let Some(id) = &origin.cluster {
             let unknown = || ServiceError::Unavailable("No node has named its cluster yet.".to_owned());
             if !messages.is_of_cluster(id).ok_or_else(unknown)? {

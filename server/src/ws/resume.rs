@@ -181,9 +181,10 @@ impl Resumption {
         Some(frames)
     }
 
-    /// Records that the position now refers to the topic that `end` describes. If the client resumed by Lamport time,
-    /// returns the range of deleted records that it may have missed. The loss is uncertain, because nodes do not keep
-    /// the times of deleted records.
+    /// Records that the client's position now refers to the topic that `end` describes.
+    ///
+    /// If the client resumed by Lamport time and delivery starts right after deleted records, returns these records as
+    /// a gap. The client may or may not have missed them: nodes do not keep the Lamport times of deleted records.
     fn accept(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
         if end.origin.created_index.is_some() {
             self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);

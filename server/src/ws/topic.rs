@@ -104,7 +104,8 @@ pub(super) async fn open(
     heartbeat.on(sockets).accept(upgrade, Waiting::Socket, frames)
 }
 
-/// Released clients learn of a new cluster or a new topic from `disconnected`, so that frame comes first.
+/// Converts the items to this socket's frames. A new cluster or a new topic is first announced with `disconnected`,
+/// because released clients learn of it only from that frame.
 fn frames_of(mut items: impl Stream<Item = Item> + Unpin) -> impl Stream<Item = Utf8Bytes> {
     stream! {
         let (mut expected, mut own_cluster, mut gap) = (0, None, None::<Gap>);

@@ -241,7 +241,7 @@ impl Node {
 
     fn status(&self) -> NodeStatus {
         let members = std::fs::read_to_string(self.folder.join("members")).ok();
-        // While a test writes the file, it may be incomplete.
+        // Ignore a file that does not parse, because it may be incomplete while a test writes it.
         let members = members.and_then(|text| serde_json::from_str(&text).ok());
         NodeStatus {
             id: self.spec.id.clone(),

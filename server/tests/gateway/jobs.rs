@@ -171,7 +171,8 @@ fn a_busy_socket_outlives_the_idle_timeout_and_answers_by_receipt() {
     let home = with_jobs_and_options(2, &["--ping-interval", "1"]);
     let mut socket = Socket::open(home.port, "/live/records/t?group=g");
     let receipt = socket.json_where(|frame| frame["payload"]["offset"] == 2)["payload"]["receipt"].take();
-    // Neither socket answers a ping. An idle one is closed after three intervals.
+    // Neither socket answers a ping. The idle socket is closed after three intervals. The socket that holds a job must
+    // stay open.
     let mut idle = Socket::open(home.port, "/live/records/t?group=other");
     for _ in 0..5 {
         assert_eq!(socket.frame(), Frame::Ping);

@@ -24,7 +24,8 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
     home.use_real_nodes();
     home.start_gateway();
     home.start_cluster();
-    // Until the others have the log's first entry, they cannot elect a leader without the founder.
+    // Wait until all nodes follow the leader. Until the other nodes have the log's first entry, they cannot elect a
+    // leader without the founder.
     wait_for("all nodes follow the leader", TIMEOUT, || {
         home.cluster.leader_among(&[0, 1, 2])
     });
@@ -36,7 +37,8 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
     wait_for("n1 has joined with its new data directory", TIMEOUT, || {
         let status = home.cluster.status(1)?;
         let members = status["members"].as_array()?;
-        // A learner has not joined yet: if the first n1 starts again now, the learner never catches up.
+        // Wait until the new n1 is a voter. If the first n1 starts again while the new one is still a learner, the
+        // learner never catches up.
         let is_moved = |member: &Value| {
             member["id"] == "n1" && member["port"] != home.nodes[0].1 && member["voter"] == true
         };

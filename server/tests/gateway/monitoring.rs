@@ -98,7 +98,7 @@ fn a_node_measures_its_publishes_and_lists_every_topic_on_request() {
         publish(&home, &format!("t{number}"));
     }
     for step in ["publish", "commit", "flush"] {
-        // The node may answer a publish before it has recorded the duration.
+        // Retry, because the node may answer a publish before it has recorded the duration.
         wait_for(step, TIMEOUT, || {
             let metrics = scrape(&home, "/metrics");
             let total = |part| value(&metrics, &format!("wiber_{step}_duration_seconds_{part}")).unwrap();

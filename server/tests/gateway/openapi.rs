@@ -7,7 +7,8 @@ use crate::{home::Home, http::ask, monitoring::used_cluster, tools};
 /// The operations that start or end nodes, or wait for a new member.
 const DISRUPTIVE: &str = "(start|stop)_cluster|_node$|node_action|_member";
 
-/// The document tells clients to send whole milliseconds. The gateway also takes fractions, which is no breach.
+/// Changes the document so that durations in milliseconds may have fractions. The real document tells clients to send
+/// whole numbers. The gateway also accepts fractions, and the test must not report that as a violation.
 fn allow_fractions(value: &mut serde_json::Value, is_duration: bool) {
     match value {
         serde_json::Value::String(kind) if is_duration && kind == "integer" => "number".clone_into(kind),
@@ -177,7 +178,8 @@ fn a_server_function_ignores_no_key_of_rest_and_redirects_no_script() {
     }
 }
 
-/// A generated client has a module for each tag, and a function for each id. `reach/roles.rs` calls every described route.
+/// Tags and ids must stay, because a generated client has a module for each tag and a function for each id. That the
+/// described routes exist is tested in `reach/roles.rs`, which calls each of them.
 #[test]
 fn every_released_route_keeps_its_id_and_its_tag() {
     let document = Home::new(1).get("/api/openapi.json").json();

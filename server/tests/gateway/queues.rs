@@ -173,8 +173,8 @@ fn lost_jobs_need_attention_but_the_backlog_of_a_paused_group_does_not() {
             .to_string()
             .replace('\u{a0}', " ")
     };
-    // Wait until the node has first evaluated the group. It would attribute an earlier loss to the time before its
-    // start.
+    // Wait until the node has evaluated the group for the first time. If records were lost before that, the node would
+    // assume that the loss happened before its own start.
     wait_for("no worker", TIMEOUT, || {
         home.cluster
             .get(0, "/progress")

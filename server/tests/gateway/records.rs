@@ -334,7 +334,7 @@ fn a_request_returns_the_reply_or_fails_after_its_timeout() {
         (replied.status, &replied.json()["text"]),
         (200, &json!("3 euros"))
     );
-    // On a busy machine, the node may not store the request within the timeout.
+    // Retry, because on a busy machine the node may not store the request within the timeout.
     wait_for("a request without a reply", TIMEOUT, || {
         let late = home.post("/api/topics/prices/request?timeout_ms=100", "pears");
         (late.status == 504 && late.text().contains("No reply")).then_some(())

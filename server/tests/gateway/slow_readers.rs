@@ -76,7 +76,7 @@ fn stalled_readers_stay_within_the_budget_and_give_way_to_one_that_reads() {
         assert!(bytes <= max_bytes);
         (bytes > max_bytes / 2 || evicted() > 0).then_some(())
     });
-    // A busy machine may exceed the timeout of a read.
+    // Retry, because on a busy machine the read may time out.
     let page = wait_for("the page", 2 * TIMEOUT, || {
         Some(home.get("/api/topics/t/records?from=1")).filter(|page| page.status == 200)
     });

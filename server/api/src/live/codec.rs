@@ -75,7 +75,7 @@ impl Decoder {
         let (mut json, mut buffer) = (Vec::new(), [0; 8 << 10]);
         loop {
             let step = inflate(&mut self.0, message, &mut buffer, MZFlush::None);
-            // `Buf` only says that the input has ended.
+            // The error `Buf` does not mean damage. It only says that the input has ended.
             if step.status.is_err_and(|error| error != MZError::Buf) {
                 return None;
             }

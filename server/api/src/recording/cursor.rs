@@ -37,7 +37,8 @@ impl Cursor {
         if self.packed != packed {
             (self.lines, self.packed, self.applied) = (decode(packed)?, packed.to_vec(), 0);
         }
-        // After an error, the next call starts again from the snapshot.
+        // Reset `self.applied` to 0 until this call has succeeded. So after an error, the next call starts again from
+        // the snapshot.
         let mut applied = take(&mut self.applied);
         if applied == 0 || applied > place + 1 {
             (applied, self.frame) = (0, Frame::default());
@@ -52,8 +53,8 @@ impl Cursor {
 
 impl Frame {
     fn apply(&mut self, lines: &[Line]) -> Result<(), Refusal> {
-        // Apply the changes to references to the trace events. Each change moves the whole trace, and references are
-        // much faster to move.
+        // Work on references to the trace events instead of the events themselves. Each change trims the trace, which
+        // moves all its elements, and references are much faster to move.
         let before = take(&mut self.view.trace);
         let mut trace: VecDeque<_> = before.iter().collect();
         for line in lines {

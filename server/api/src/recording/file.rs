@@ -38,8 +38,8 @@ pub(super) struct BlockEntry {
 }
 
 impl Head {
-    /// Lists the `blocks` that hold this head's frames, and returns their contents. `first` is the position of the head's
-    /// first frame among the frames of `blocks`.
+    /// Selects those of `blocks` that hold this head's frames. Adds their entries to the head, and returns their
+    /// contents. `first` is the position of the head's first frame among all frames of `blocks`.
     pub(super) fn choose<B>(
         &mut self,
         first: usize,

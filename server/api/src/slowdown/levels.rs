@@ -110,7 +110,8 @@ impl Level {
     }
 }
 
-/// Joins the three series into one, oldest first. Each attempt is in one period, which is as short as possible.
+/// Joins the job name's three series of time buckets into one list of periods, oldest first. The series overlap and
+/// have different bucket lengths. Each attempt is counted only once, in a bucket that is as short as possible.
 pub(super) fn periods(name: &NameFigures, now_ms: i64) -> Vec<Period> {
     let mut periods = Vec::<Period>::new();
     for (at, buckets) in name.series.iter().enumerate().rev() {
@@ -157,7 +158,8 @@ pub(super) fn divide(periods: &[Period]) -> Vec<Level> {
     levels
 }
 
-/// Returns the split with the least squared error. Logarithms keep a single long job from deciding it.
+/// Returns the index at which splitting `periods` in two gives the least squared error. Compares the logarithms of the
+/// means, so that a single long job cannot decide the split.
 fn sharpest_change(periods: &[Period]) -> usize {
     let values: Vec<_> = periods.iter().map(|of| of.sample.mean().ln()).collect();
     let mean = values.iter().sum::<f64>() / real(values.len());

@@ -122,8 +122,9 @@ impl Session {
         opener: Opener,
     ) -> Result<(Subscription, Subscribed), Refusal> {
         let hears = match opener {
-            // Send no typing or join events on a channel from the claim `channels`. There, the JavaScript SDK treats a
-            // Protobuf publication without an offset as having offset 0.
+            // Send no typing or join events on a channel from the claim `channels`. These events have no offset. On
+            // such a channel, the JavaScript SDK would treat a Protobuf publication without an offset as having offset
+            // 0.
             Opener::Claim => WantedEvents::News,
             Opener::Client if !asked.join_leave => WantedEvents::Typing,
             Opener::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,

@@ -52,7 +52,8 @@ impl FreeCapacity {
     }
 }
 
-/// `(remaining capacity, valid until)` after this gateway's recent writes, which the statuses may not show yet.
+/// This gateway's own estimate of the remaining capacity, and the time until which the estimate is valid. It accounts
+/// for the gateway's recent writes, which the nodes' statuses may not show yet.
 #[derive(Default)]
 struct Estimate(Option<(u64, Instant)>);
 
@@ -87,8 +88,9 @@ impl Headroom {
             .ok_or(Refusal::NO_DISK)?;
         if is_new_topic {
             self.topics.take(room.topics, 1, now).ok_or(Refusal::NO_TOPICS)?;
-            // One burst of new topics could use up the whole reserve. So keep this estimate until a status can reflect the
-            // last new topic.
+            // Extend the estimate's validity until a status can show this new topic. If the estimate expired earlier,
+            // an outdated status would replace it, and one burst of new topics could use up the backend's whole
+            // reserve.
             self.topics.0 = self.topics.0.map(|(left, _)| (left, now + STATUS_DELAY));
         }
         Ok(())

@@ -157,7 +157,8 @@ impl Store {
         let is_visible =
             |row: &Conversation| user.may(Right::Subscribe, &row.topic) && !queues.contains(&row.topic);
         let mut page = self.list(user, after, limit).await?;
-        // Extend the page until the user may see its last row, because `next_after` reveals that row's topic.
+        // `next_after` reveals the topic of the page's last row. So extend the page until it ends with a row that the
+        // user may see.
         while page.next_after.is_some() && !page.conversations.last().is_some_and(is_visible) {
             page.conversations.retain(is_visible);
             let mut next = self
@@ -208,9 +209,13 @@ impl Store {
         }
     }
 
-    /// Reads an up-to-date page. Concurrent users share one strong read for the topics' extents, so the page itself usually
-    /// needs only a local read. `has_start` checks whether the topic still has the client's position. A negative result is
-    /// trusted only after a strong read.
+    /// Reads an up-to-date page.
+    ///
+    /// First gets the topic's extent with a strong read, which concurrent users share. A local read of the page is then
+    /// usually enough. If that page is behind the extent or fails `has_start`, it is read again with a strong read.
+    ///
+    /// `has_start` checks whether the topic still has the client's position. Only if it also fails after the strong
+    /// read does the position count as lost.
     async fn read_current(
         &self,
         user: &User,
@@ -241,7 +246,8 @@ impl Store {
         if !has_start(&page, &epoch) {
             return Err(Refusal::UNRECOVERABLE);
         }
-        // The topic may have been replaced between the two answers.
+        // The page and the epoch come from two requests, and the topic may have been replaced in between. So check that
+        // they match.
         belongs(&page, &epoch)
             .then_some((page, epoch))
             .ok_or(Refusal::UNAVAILABLE)

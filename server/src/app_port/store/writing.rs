@@ -98,7 +98,8 @@ impl Store {
         if extent.epoch.origin.is_none() || extent.log_start_offset <= extent.high_watermark {
             return Ok(extent.epoch.origin.is_some());
         }
-        // Ask for the topic itself, because an empty topic and a deleted topic have the same offset range.
+        // The topic has no records left. An empty topic and a deleted topic have the same offset range, so ask the
+        // cluster whether the topic still exists.
         let _turn = self.turn(Consistency::Strong).await?;
         let found = Box::pin(self.client.topic(topic)).await;
         Ok(found.map_err(|error| self.unread(&error))?.is_some())

@@ -53,7 +53,8 @@ pub(crate) enum Request {
 }
 
 impl Command {
-    /// Returns the request that needs an answer. `send` needs none, and the gateway has no use for it.
+    /// Returns the command's request, if it needs an answer. The protocol's `send` is ignored: it needs no answer, and
+    /// the gateway has no use for it.
     pub(crate) fn into_request(self) -> Option<Request> {
         (self.connect.map(Request::Connect))
             .or(self.subscribe.map(Request::Subscribe))

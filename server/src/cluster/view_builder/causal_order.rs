@@ -32,7 +32,9 @@ struct OrderedEvent {
 pub(super) struct CausalOrder(VecDeque<OrderedEvent>);
 
 impl CausalOrder {
-    /// Returns the sort key for a step of a term: `at_us`, unless that is before an earlier step or after a later one.
+    /// Returns the sort key for a step of a term. The key is the step's time `at_us`. If that time contradicts the
+    /// order of the terms and their phases, the key is moved so that it follows all earlier steps and precedes all
+    /// later ones.
     pub(super) fn place(&mut self, cluster: Option<ClusterId>, step: (u64, TermPhase), at_us: i64) -> i64 {
         let (mut after_us, mut before_us) = (i64::MIN, i64::MAX);
         for placed in self.0.iter().filter(|placed| placed.cluster == cluster) {

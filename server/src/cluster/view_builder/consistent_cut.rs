@@ -78,7 +78,8 @@ fn fits(leader: &NodeStatus, other: &NodeStatus) -> bool {
     let Some(peer) = peer.filter(|_| other.term <= leader.term) else {
         return true;
     };
-    // Entries of an earlier leader can reach beyond this leader's log, until they are truncated.
+    // The other node's log may be longer than the leader's if it ends with entries of an earlier leader. This is no
+    // contradiction: such entries stay until they are truncated.
     let ends_in_earlier_term = other.tail.last().is_some_and(|entry| entry.term < leader.term);
     other.commit_index <= leader.commit_index
         && (other.last_log_index <= leader.last_log_index || ends_in_earlier_term)

@@ -14,8 +14,9 @@ use crate::cluster::pace::Urgency;
 pub(crate) const SILENCE_TICK: Duration = Duration::from_millis(250);
 /// A node is silent after this many ticks without a status: at least 1.5 s. A node reports at least once a second.
 pub(super) const SILENT_TICKS: u32 = 7;
-/// When a later term begins, the old leader counts as silent if its last status is this old. This is longer than the
-/// interval between reports, and shorter than the silence that causes an election.
+/// When a later term begins, the old leader counts as silent if its last status is this old. The value is longer than
+/// the interval between reports, so that a running leader does not count as silent. It is shorter than the silence that
+/// causes an election, so that a failed leader does.
 const OUTDATED_LEADER: Duration = Duration::from_millis(180);
 
 /// Tracks when the gateway last received a status from a node.
@@ -26,7 +27,8 @@ pub(super) struct Liveness {
     quiet_ticks: u32,
     /// The process whose silence is listed as a cluster event.
     silent_pid: Option<u32>,
-    /// The term that the node led at its last status. The value is consumed by the event that reports the loss of the node.
+    /// The term that the node led at its last status. The cluster event that reports the loss of the node takes this
+    /// value, and leaves `None`.
     pub(super) led_term: Option<u64>,
 }
 
@@ -101,7 +103,8 @@ impl ViewBuilder {
         }
     }
 
-    /// If `status` is the first one of a later term, stops waiting for a leader that has not reported lately.
+    /// If `status` is the node's first one in a later term, marks each leader of an earlier term as not live, unless
+    /// that leader has reported within `OUTDATED_LEADER`.
     pub(super) fn suspect_earlier_leaders(&mut self, node: usize, status: &NodeStatus, now: Instant) {
         let before = self.nodes[node].view.status.as_ref();
         if before.is_none_or(|before| before.term >= status.term) {

@@ -128,12 +128,13 @@ impl ViewBuilder {
                     .cloned(),
             );
         }
-        // During a rejoin, two members have the same name. The voter comes first.
+        // During a rejoin, a voter and a learner have the same name. Sort the voters first, so that the loop below
+        // takes the voter's address.
         let mut listed: Vec<_> = members.iter().flat_map(|members| &members.0).collect();
         listed.sort_by_key(|member| !member.voter);
         for member in listed {
             let is_new = !is_configured(&member.id) && discovered.iter().all(|known| known.id != member.id);
-            // Nodes of older versions do not report addresses.
+            // Skip a member without an address. Nodes of older versions do not report addresses.
             if is_new && !member.host.is_empty() {
                 discovered.push(NodeSpec {
                     id: member.id.clone(),

@@ -40,8 +40,8 @@ impl Alone {
         let events = stream! {
             loop {
                 yield match (subscription.next_detailed().await, subscription.restart().cloned()) {
-                    // End the reader here, too, because `recreated` does not detect a new cluster while a node of the
-                    // old one still runs.
+                    // The cluster was replaced, so end the reader. `Cluster::recreated` usually does that, but it does
+                    // not detect a new cluster while a node of the old one still runs.
                     (_, Some(Restart::Cluster { .. })) => return,
                     (Detailed::Record(record), _) => Event::Record(Record::new(record, None)),
                     (Detailed::Live, _) => Event::Live,
@@ -78,8 +78,8 @@ impl Alone {
                 SubscriptionEvent::ConnectedAfter { node, logical_time } => {
                     *place = Some((node.as_str().into(), logical_time.saturating_add(1)));
                 }
-                // The pattern's subscription continues. Do not start a feed at this position, because it would report
-                // the same deletion again.
+                // `from == to` means that the pattern has lost some records, and its subscription continues. Do not
+                // start a feed at this position, because the feed would report the same deletion again.
                 SubscriptionEvent::Skipped { from, to } if *from == Some(*to) => self.is_near_end = false,
                 SubscriptionEvent::Skipped { .. } => (*place, self.is_near_end) = (None, false),
                 SubscriptionEvent::Disconnected { .. } => *place = None,

@@ -54,8 +54,8 @@ pub(super) async fn admit(connection: Arc<Connection>, record: Weak<Record>, pos
     })
 }
 
-/// Acquires a resource with `acquire`, but only when the client has read its earlier records. A client can have many
-/// readers.
+/// Waits until the client has read its earlier records, and then acquires a resource with `acquire`. The client's other
+/// readers may queue more records meanwhile. In that case, releases the resource and waits again.
 async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> F) -> F::Output {
     loop {
         if let Some(pause) = connection.pause() {
@@ -72,8 +72,8 @@ async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> 
 pub(super) async fn read(wanted: Wanted, feed: Arc<Feed>, offsets: Range<u64>) -> Paged {
     let turn = when_reading(&wanted.connection, || wanted.connection.catch_up_turn()).await;
     let mut reason = String::new();
-    // Try a local read first, which needs no majority. If its node lags behind the feed's node, the strong read waits for
-    // the node or uses another one.
+    // Try a local read first, which needs no majority. It finds nothing if the answering node lags behind the feed's
+    // node. Then fall back to a strong read, which waits for that node or uses another one.
     for consistency in [Consistency::Local, Consistency::Strong] {
         match Box::pin(read_once(&wanted, &feed, &offsets, consistency)).await {
             Ok(Some(paged)) => return paged,

@@ -11,8 +11,9 @@ pub(super) struct Cookie {
 }
 
 impl Cookie {
-    /// `port` is the port in the browser's address bar. It is part of the name, because all ports of a host share their
-    /// cookies. So two gateways on one host differ in the cookie's name or in its path.
+    /// `port` is the port in the browser's address bar. It becomes part of the cookie's name, because browsers share
+    /// cookies among all ports of a host. Two gateways on one host then never overwrite each other's cookie: either its
+    /// name or its path differs.
     pub(super) fn new(reach: &ReachOptions, port: Option<u16>) -> Self {
         let scheme = reach
             .public_url

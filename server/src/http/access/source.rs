@@ -114,8 +114,8 @@ impl Source<'_> {
             if origin == url.origin().ascii_serialization() {
                 return true;
             }
-            // Refuse if `Host` has no port. A proxy may have removed the port, and port 80 of the same host may be
-            // another site.
+            // With a public URL, do not compare the origin with a `Host` that has no port. A proxy may have removed the
+            // port. The comparison would then accept pages from port 80 of the same host, which may be another site.
             if host_port.is_none() {
                 return false;
             }

@@ -58,8 +58,9 @@ from_params!(Filter {
 });
 
 impl Filter {
-    /// Returns the text that a ticket signs. Without a key filter, the text has the same form as in released gateways. This
-    /// form begins with a digit, so it never equals the JSON form that is used with a filter.
+    /// Returns the text that a ticket signs. Without a key filter, the text is `<end_s> <pattern>`, the form that
+    /// released gateways use. With a filter, it is a JSON array. The two forms cannot collide, because only the first
+    /// begins with a digit.
     fn signed_text(&self, end_s: u64, pattern: &str) -> String {
         match (&self.key, &self.keys) {
             (None, None) => format!("{end_s} {pattern}"),
@@ -153,13 +154,14 @@ pub(super) async fn grant(keyring: &Keyring, request: &mut Request) -> Option<Re
     if url::form_urlencoded::parse(query).any(|(name, _)| !READING.contains(&&*name)) {
         return Some(Err(Denied::BeyondTicket(&READING)));
     }
-    // Read the key filter from the query. The route will apply the same values, because it refuses a parameter that is
-    // given twice.
+    // Read the key filter from the query. The route parses the query again, but cannot end up with a different filter,
+    // because it refuses a parameter that is given twice.
     let asked = Filter {
         key: field(query, "key"),
         keys: field(query, "keys"),
     };
-    // The holder of a ticket for all keys may choose a filter.
+    // Accept a ticket that was signed for this filter, or for no filter. A ticket without a filter covers all keys, so
+    // its holder may choose any filter.
     let grant = [asked, Filter::default()]
         .iter()
         .find_map(|filter| verify(keyring, &ticket, &pattern, filter));

@@ -27,7 +27,7 @@ const MAX_AT_ONCE: usize = 2;
 /// Maximum number of error kinds that a count distinguishes. The result lists only the `NAMED_KINDS` most common ones.
 const MAX_KINDS: usize = 10_000;
 const NAMED_KINDS: usize = 50;
-/// A result is cached for the duration of its count multiplied by this factor.
+/// How long a result is cached, as a multiple of the time that counting the errors took.
 const REUSE_FACTOR: u32 = 10;
 /// A request waits this long for a new count. Then it gets the previous result, or the partial result of the first count.
 const PATIENCE: Duration = Duration::from_millis(700);

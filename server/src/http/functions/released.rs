@@ -21,8 +21,10 @@ use crate::http::{
 use crate::request::require_utf8;
 use crate::request::{ApiError, FromParams as _};
 
-/// Refuses a key that the REST route acts on but the function would ignore. Leptos redirects every client that accepts HTML,
-/// but a redirect is right only for a page's form.
+/// Refuses a key that the REST route acts on but the function would ignore.
+///
+/// Also sets `Accept: application/json` unless the request is a page's form. Leptos redirects every client that accepts
+/// HTML, and a script must not get that redirect.
 pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Response, ApiError> {
     let Some(name) = request.uri().path().strip_prefix("/api/fn/") else {
         return Ok(next.run(request).await);

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use wiber_api::search::{FoundJob, JobSearch, Unsearched};
 use wiber_protocol::job::{JobFilter, JobPage, JobRecord, ScanPlace};
 
-/// The number of jobs that the first step in a queue visits. Later steps grow up to `MAX_VISITS`. So recent jobs are found
-/// quickly, even among many queues. A running step delays the gateway's other reads.
+/// The number of jobs that the first step in a queue visits. It is small, so that recent jobs are found quickly even
+/// among many queues. Later steps grow, but only up to `MAX_VISITS`, because a running step delays the gateway's other
+/// reads.
 const FIRST_VISITS: u64 = 64;
 const MAX_VISITS: u64 = 4_096;
 /// A step ends after this many matches. The matches stay in memory until they are added to the answer, or until the request
@@ -58,8 +59,9 @@ impl Merge {
         self.open.len()
     }
 
-    /// Returns the queue, the filter and the limit of the next step, or `None` if the answer is ready. An answer with an exact id is
-    /// ready as soon as all queues have been asked for that id.
+    /// Returns the queue, the filter and the limit of the next step, or `None` if the answer is ready. If a job's id
+    /// equals the search text, the answer is ready early: as soon as every queue has had its first step, which looks
+    /// for that id.
     pub(super) fn next_step(&self, answer: &JobSearch, limit: u64) -> Option<(String, JobFilter, u64)> {
         let ((front_ms, queue), source) = self.open.last_key_value()?;
         let has_begun = *front_ms != NOT_BEGUN;

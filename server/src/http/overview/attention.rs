@@ -150,7 +150,8 @@ async fn newest_of_topics(reports: Reports, is_out: bool) -> Attention {
     // Keep the last result during an outage. No group makes progress then, and a node would report that as a problem of
     // each group.
     if !(is_out && last.is_some()) && reports.gateway.cluster.view().nodes.iter().any(|node| node.live) {
-        // A slow scan goes on in its task, so that the next request finds the result.
+        // Scan in a separate task, which keeps running after the timeout below. The next request then finds the result
+        // of a slow scan.
         let scan = reports.attention_tasks.clone().try_acquire_owned().map(|turn| {
             tokio::spawn(async move {
                 let _turn = turn;

@@ -78,7 +78,8 @@ pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec
         .inspect_err(|error| tracing::debug!("cannot read {}: {error}", group.dead_topic))
         .ok()?;
 
-    // Earlier letters belong to a deleted group of the same name.
+    // Keep only as many of the newest letters as this group has. Any earlier letters belong to a deleted group of the
+    // same name.
     let own = usize::try_from(group.open_letters.unwrap_or(summary.dead_letters)).unwrap_or(usize::MAX);
     letters.drain(..letters.len().saturating_sub(own));
     reports.dead_letters.put(key, letters.clone(), REUSE);

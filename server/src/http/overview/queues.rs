@@ -140,8 +140,8 @@ pub(super) async fn schedules(
     Ok(Json(page))
 }
 
-/// If several queues have a schedule of the same name, nodes list it as `<queue>/<name>`. A schedule's own name can have
-/// that form, too.
+/// Removes the prefix `<queue>/` from a schedule's name if a node has added it. Nodes add it when several queues have a
+/// schedule of the same name. A schedule's own name can begin with `<queue>/` too, and then stays unchanged.
 async fn drop_queue_from_name(client: &Client, schedule: &mut ScheduleDetails) -> Result<(), ApiError> {
     let Some(short) = schedule.name.strip_prefix(&format!("{}/", schedule.topic)) else {
         return Ok(());

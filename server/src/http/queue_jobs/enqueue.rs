@@ -280,7 +280,8 @@ async fn enqueue(
     let answers = stored.into_iter().zip(ids).zip(are_ids_made);
     let mut jobs: Vec<_> = answers
         .map(|((job, id), is_made)| AddedJob {
-            // If the gateway generated the id, a duplicate can only come from the gateway's own retry.
+            // If the gateway generated the id, a duplicate under that id can only come from the gateway's own retry. Do
+            // not report it to the client.
             duplicate: job.duplicate && !(is_made && job.id == id),
             id: job.id,
         })

@@ -75,7 +75,7 @@ struct JobPart {
     id: Option<String>,
     /// The job's serial. Without it, the id names its newest job.
     serial: Option<u64>,
-    /// The index of the step in the job's record, from 0. Used when reading a value or children.
+    /// The index of the step in the job's details, from 0. Used when reading a value or children.
     step: Option<u64>,
     /// Whether to read the job's result instead of its data. Used when reading a value without a `step`.
     #[schemars(with = "Option<bool>")]
@@ -246,7 +246,7 @@ fn bytes_of(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u
     Ok(binary.or(text.map(String::into_bytes)))
 }
 
-/// Takes the data and the result out of a record.
+/// Takes the data and the result out of the job's details.
 pub(super) fn take_values(job: &mut JobRecord) -> Result<[Option<Vec<u8>>; 2], ApiError> {
     Ok([
         bytes_of(job.text.take(), job.base64.take())?,
@@ -316,7 +316,8 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
             found.extend(page.children);
             next = next.into_iter().chain(page.next).min();
         }
-        // The list is complete only up to the position that the shortest page has reached.
+        // Each state has its own page, and the pages end at different positions. Drop the children beyond the earliest
+        // of these ends, because children of another state may be missing there.
         found.retain(|child| next.is_none_or(|next| child.position < next));
         found.sort_by_key(|child| child.position);
         found.dedup_by_key(|child| child.position);

@@ -193,8 +193,9 @@ impl<'a> ElectionFacts<'a> {
         facts
     }
 
-    /// Returns the rounds that the replay shows: the candidates' rounds, and one more round that was refused. The attempts
-    /// of other nodes had no effect.
+    /// Returns the rounds that the replay shows: the candidates' rounds, and at most one pre-vote round of another
+    /// node. That round must have been refused, unless there is no other round to show. The remaining attempts had no
+    /// effect.
     fn rounds_of(&self, rpcs: &[Exchange<'a>]) -> Vec<VoteRound<'a>> {
         let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
         let rounds = askers.into_iter().flat_map(|asker| {
@@ -275,7 +276,8 @@ impl<'a> ElectionFacts<'a> {
         self.own(node, EventKind::Vote).next()?.peer.as_deref()
     }
 
-    /// Returns whether `node` voted before the winner began to lead. A frozen node votes when it is resumed.
+    /// Returns whether `node` voted before the winner began to lead. A vote can also come later: a frozen node votes
+    /// when it is resumed.
     pub(super) fn took_part(&self, node: &str) -> bool {
         self.own(node, EventKind::Vote)
             .any(|vote| self.shifts.time(vote) <= self.end_us())

@@ -118,7 +118,8 @@ fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpc
         explanation,
     );
     for rpc in rpcs {
-        // Mark a missing answer as lost only if the election has no winner, because the loss may then be the reason.
+        // Mark a missing answer as lost only if the election has no winner. The missing answer may then be the reason
+        // why nobody won.
         draft = draft.arrow(
             [rpc.to, round.asker],
             speech,

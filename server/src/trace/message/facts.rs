@@ -121,7 +121,8 @@ impl<'a> MessageFacts<'a> {
         };
 
         let acknowledgement = about.iter().copied().find(|event| is_acknowledgement(event));
-        // A later leader commits the entry again. Its commit counts only if no node knew of an earlier commit.
+        // Find the entry's first commit, because each later leader commits the entry again. A later leader's commit
+        // counts only if no node knew of an earlier commit.
         let first_term = if acknowledgement.is_some() {
             term
         } else {

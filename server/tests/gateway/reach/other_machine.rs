@@ -138,7 +138,8 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
     let script = "for _ in {1..600}; do exec {socket}<>/dev/tcp/10.0.0.1/8080; done; echo open; exec cat";
     let mut stranger = Process::spawn(client.enter().args(["bash", "-c", script]).stdin(Stdio::piped()));
     assert_eq!(first_line(&mut stranger), "open");
-    // The gateway may still be closing the surplus. The wait ends before idle connections time out.
+    // Retry, because the gateway may still be closing the stranger's surplus connections. The wait is shorter than the
+    // timeout of idle connections, so that timeout cannot make the test pass.
     wait_for("a free connection", Duration::from_secs(8), || {
         (client.status("/api/cluster", &[&bearer]) == 200).then_some(())
     });

@@ -98,7 +98,8 @@ fn a_read_error_of_a_token_file_neither_drops_nor_replaces_the_token() {
     let home = public("http://wiber.example");
     let old = bearer(&home, "look");
     let status = || ask(home.port, "GET", "/api/cluster", &[("authorization", &old)], "").status;
-    // Even root cannot read a directory as a file. The rename leaves no moment in which the file is missing.
+    // Make the token file unreadable by replacing it with a link to a directory, which even root cannot read as a file.
+    // Use a rename, so that the file is never missing.
     let (link, file) = (home.path("data/link"), home.path("data/look.token"));
     symlink(".", &link).unwrap();
     fs::rename(&link, &file).unwrap();
