@@ -228,8 +228,8 @@ impl Jobs {
     /// Removes a card, and releases its notes, joins and labels.
     pub(crate) fn discard(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
-            // If the job is still open, its queue is being deleted: nothing else removes the card of an open job.
-            // Report the job to its parent's join as cancelled.
+            // A card without an end is removed only when its queue is being deleted. That job will never end by itself.
+            // So if it is a child, report it to its parent's join as cancelled.
             if let Some(link) = card
                 .parent
                 .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
@@ -265,7 +265,8 @@ impl Jobs {
         if let Some(link) = card.parent {
             self.joins.note_end(link, card.state());
         }
-        // Skip the job's own joins if it is dead. A dead job keeps its children, because it can be retried.
+        // Tell the job's own joins whether the job is open or has ended. Skip this for a dead job: it can still be
+        // retried, so it must keep its children.
         for id in card
             .steps
             .iter()

@@ -56,7 +56,8 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
     pub(super) fn edit<T>(&mut self, key: &K, change: impl FnOnce(&mut V) -> T) -> Option<T> {
         let value = self.map.get_mut(key)?;
         let noted = self.changed.entry(key.clone()).or_default();
-        // Drop the journal's clone first. Otherwise, a value in an `Arc` would be shared, and `change` would have to copy it.
+        // Drop the journal's clone of the value before calling `change`. If the value is an `Arc`, the clone would keep
+        // it shared, and `change` would have to copy its contents.
         *noted = None;
         let result = change(value);
         *noted = Some(value.clone());

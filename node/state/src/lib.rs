@@ -215,8 +215,8 @@ impl State {
         if !matches!(change, Change::Records(_)) {
             self.index.growing.retained_bytes += self.format.retained_bytes(entry_bytes, 0);
         }
-        // Reset the budget. The previous entry's remainder is not saved, so using it would make a restarted node decide
-        // differently.
+        // Give each entry a full work budget, instead of adding what the previous entry left over. That remainder is
+        // not saved, so a restarted node would have a different budget and make different decisions.
         self.sweeps.work = sweeps::work_per_entry();
         let mut applied = Applied::default();
         match change {
@@ -329,8 +329,9 @@ impl State {
         self.sweeps.check()?;
         self.check_restores()?;
         self.check_markers()?;
-        // Check the chunks (the copies that cleaning made) against `cut` only after the log entry that ordered the cut
-        // has been applied. A state loaded from a snapshot already has `cut` set before it applies that entry.
+        // No chunk (a copy that cleaning made) may lie in the part of the log that `cut` has deleted. But a state
+        // loaded from a snapshot has `cut` set before it has applied the log entry that ordered the cut. So compare the
+        // chunks with `cut` only once that entry is applied.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())

@@ -130,8 +130,8 @@ mutants! {
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,
-    /// A worker asks whether its lost answer took effect. The node reports an acknowledgement, although the receipt
-    /// expired unanswered.
+    /// A worker's answer to a job was lost, so the receipt has expired. When the worker asks whether its answer took
+    /// effect, the node wrongly reports an acknowledgement.
     ExpiryTakenForAnswer,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
@@ -269,19 +269,22 @@ mutants! {
     FailedJoinStaysClosed,
     /// A retried parent does not rerun the children whose results are missing.
     MissingResultNotRenewed,
-    /// A job that a step enqueues under its own job's unique name is dropped as a duplicate.
+    /// A step of a running job enqueues a new job under the running job's unique name. The new job is dropped as a
+    /// duplicate.
     StepSuccessorDropped,
     /// A child job that was enqueued without asking for a result does not keep its result for its parent.
     ChildKeepsNoResult,
-    /// A dead job that parks its key cannot be retried while the next job of its unique name waits for that key.
+    /// A dead job keeps its key locked, and a newer job with the same unique name waits for that key. The dead job
+    /// cannot be retried, so the two block each other.
     ParkedJobLosesName,
-    /// A job with a unique name goes to sleep although its handler has asked to end first.
+    /// A job with a unique name goes to sleep while its handler still runs, although the worker has asked to keep the
+    /// job until the handler has ended.
     SleepBeforeCleanup,
-    /// The retry of a parent covers only the join that its last error names.
+    /// Retrying a parent applies only to the join that its last error names, and not to the parent's other joins.
     RetryCoversOneJoin,
-    /// A child may delete its own parent through `keep_per_key`.
+    /// Storing a child with its parent's key makes `keep_per_key` delete the parent.
     ChildDisplacesParent,
-    /// A join ends only when its parent runs again.
+    /// A join's end is dated when its parent runs again, instead of when its last child ended.
     JoinEndsLate,
     /// On a full disk, a child's result is dropped as early as any other result, although the parent waits for it.
     AwaitedResultGoesFirst,

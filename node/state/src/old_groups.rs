@@ -131,8 +131,9 @@ impl GroupState {
             }
         }
         if self.done.len() as u64 > 2 * GROUP_WINDOW {
-            // Remove deleted records from `done`. Otherwise the set could grow without limit while one old record stays
-            // unacknowledged and later ones are acknowledged and replaced.
+            // Remove the offsets of deleted records from `done`, except the highest. Otherwise the set could grow
+            // without limit: one old unacknowledged record keeps `next_offset` in place, while later records are
+            // acknowledged and then replaced by newer records of their keys.
             let highest = self.highest();
             self.done
                 .retain(|offset| *offset == highest || !topic.is_gap(*offset));
@@ -197,8 +198,8 @@ impl GroupState {
         }
     }
 
-    /// Moves `next_offset` past gaps and records that are done. It stops at a delivered record even if that is deleted,
-    /// because a member may still be working on it.
+    /// Moves `next_offset` past gaps and past records that are done. It never passes a delivered record that is not
+    /// done. That holds even if the record was deleted, because a member may still be working on it.
     fn advance(&mut self, topic: Offsets<'_>) {
         let delivered = self.delivered().next().unwrap_or(u64::MAX);
         loop {

@@ -159,8 +159,8 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
             (number, Err(at)) => (number, at),
         };
         self.len += 1;
-        // When appending to a full last page, start a new page instead of splitting. Ascending keys then leave full
-        // pages.
+        // When appending to a full last page, start a new page instead of splitting the page in half. A map that is
+        // filled in ascending order then has full pages, not half-empty ones.
         let is_last = number + 1 >= self.pages.len();
         let Some((first, page)) = self
             .pages

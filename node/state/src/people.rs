@@ -42,7 +42,8 @@ impl People {
         if old == new {
             return;
         }
-        // Each log entry has its own copy of the topic's name. Keep the first copy, which is shared with the map of topics.
+        // Each log entry has its own allocation of the topic's name, so `topic` may be a duplicate. To save memory,
+        // reuse the `Arc` that is already in the index, which the map of topics shares.
         let mut name = topic.clone();
         for person in hashes(topic) {
             if let Some((.., first)) = old.and_then(|old| self.0.take(&(person, old, topic.clone()))) {

@@ -222,8 +222,8 @@ impl Schedules {
         }
     }
 
-    /// Resumes the schedules of `topic` that a restore has paused. As after an outage, each schedule makes up for one
-    /// missed run.
+    /// Resumes the schedules of `topic` that a restore has paused. A schedule that has missed runs meanwhile makes up
+    /// for only one of them, as it does after an outage.
     pub(crate) fn resume_restored(&mut self, log_index: u64, topic: &str) {
         for key in self.by_topic.get(topic).into_iter().flat_map(|of| &of.keys) {
             if self.by_name[key].awaits_group {

@@ -164,8 +164,8 @@ impl Table {
         self.expiries.first().copied()
     }
 
-    /// Does one step of applying a lower `keep_per_key`: visits the next row, and deletes old records of its key beyond
-    /// `keep`. Returns false if no such pass is in progress.
+    /// After `keep_per_key` was lowered to `keep`, a sweep visits all rows and deletes the surplus records of each key.
+    /// This function does one step of that sweep: it visits one row. Returns false if no sweep is in progress.
     pub(super) fn sweep_next(&mut self, keep: u64) -> bool {
         let Some(offset) = self.sweep_offset else {
             return false;
@@ -201,8 +201,8 @@ impl Table {
         if row.terms.priority != 0 {
             self.priorities.get_or_insert_default().add(row);
         }
-        // Lower `lasting_below` if needed. The row's offset can be below it, because a later checkpoint contains an old
-        // row again if that row's date was corrected.
+        // Keep `lasting_below` at or below this row's offset. A new row can lie below it while checkpoints are loaded:
+        // if an old row's date was corrected, a later checkpoint contains that row again.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
         self.pass_lasting();

@@ -72,8 +72,8 @@ impl Topics {
         self.len() - hidden.iter().flatten().count()
     }
 
-    /// Returns the number of topics that count towards the cluster's limit. `apply` also counts the topics that store the
-    /// read markers and the removed users.
+    /// Returns the number of topics that count towards the cluster's limit. Unlike `listed`, this includes the
+    /// hidden topics that store the read markers and the removed users.
     pub fn len(&self) -> usize {
         self.by_name.len() - self.summary.deleted.len() - usize::from(self.by_name.contains_key(NOTES_TOPIC))
     }

@@ -104,8 +104,9 @@ mod vote;
 mod writer;
 mod writer_thread;
 
-// Lets the in-memory disk's source, which refers to `wiber_storage`, compile inside the unit tests. They have their own
-// copy of the trait `Disk`, so they need their own copy of that disk.
+// The unit tests include the source of the in-memory disk, which imports from `wiber_storage`. This alias makes those
+// imports resolve. The tests cannot use that disk as a dependency: the test build of this crate has its own copy of the
+// trait `Disk`, which the dependency would not implement.
 #[cfg(test)]
 extern crate self as wiber_storage;
 #[cfg(test)]

@@ -72,8 +72,9 @@ pub(crate) fn last_frame(
     let Some((at, frame)) = last.filter(|_| end <= window.size_bytes()) else {
         return Ok(None);
     };
-    // This frame is certainly the last one only if its own end is not zero and only zeros follow. If the zeros begin
-    // inside this frame, they may also have overwritten later frames.
+    // This frame is certainly the last one if two conditions hold: only zeros follow the frame, and the last 8 bytes of
+    // its entry are not all zero. If the zeros begin inside the frame, they may be damage that has also wiped out later
+    // frames.
     let last_word = at + (FRAME_HEADER_BYTES as u64 + u64::from(frame.entry_len)).saturating_sub(8);
     let is_certain = is_zero_from(window, end)? && !is_zero_from(window, last_word)?;
     Ok(is_certain.then_some((frame.term, frame.index)))

@@ -20,8 +20,10 @@ pub(crate) struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// Returns the segment's file, and opens it if necessary. During a truncation or purge, this may be the file of a
-    /// new segment, and the caller must discard what it reads.
+    /// Returns the segment's file, and opens it if necessary.
+    ///
+    /// If the log is truncated or purged meanwhile, `path` may already name a new segment. The caller must then discard
+    /// what it reads.
     pub(crate) fn get(&self, disk: &dyn Disk, id: SegmentId, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let known = {
             let mut files = self.files.lock();

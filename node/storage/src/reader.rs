@@ -123,8 +123,8 @@ pub(crate) fn read_entries(
             if index >= from && wanted.next(index) == index {
                 let entry_len = header.entry_len as usize;
                 if at + frame_bytes > chunk.len() {
-                    // The read ended inside this frame. If there is no earlier entry to return, the next read gets the
-                    // whole frame.
+                    // The buffer ends inside this frame. The entries collected so far are returned. If there are none,
+                    // the next read is sized to get the whole frame.
                     chunk_bytes = frame_bytes;
                     break;
                 }

@@ -200,8 +200,9 @@ pub(crate) fn scan_frames(
     Ok(scanned)
 }
 
-/// If the invalid frame after `scanned` belongs to a purged entry, returns the header at which the scan can continue.
-/// That is the frame's own header if only the frame's entry is damaged.
+/// Finds where a scan can continue after an invalid frame that belongs to a purged entry. Returns the next valid frame
+/// header after `scanned`, with its position. If only the entry's bytes are damaged, that is the invalid frame's own
+/// header. Returns `None` if the invalid frame's entry is not purged, or if no fitting header follows.
 fn after_purged(
     window: &mut Window,
     seed: FrameSeed,

@@ -159,8 +159,8 @@ impl State {
     /// Moves the start of the log after `index`. Returns `false` if the log already starts there or later.
     pub(crate) fn purge(&mut self, term: u64, index: u64) -> bool {
         let first_index = index + 1;
-        // Skip a purge that moves nothing. One exception: if the log already starts at `first_index` but was never
-        // purged, no term has been saved, so go on and save `term`.
+        // Skip a purge that does not move the log's start, with one exception. A log that was never purged can already
+        // start at `first_index`, and does not know the term of the entry before. In that case, go on and save `term`.
         if first_index < self.first_index || (first_index == self.first_index && self.purged.is_some()) {
             return false;
         }

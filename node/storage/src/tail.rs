@@ -154,8 +154,9 @@ impl Tail {
     /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. If possible, also reserves
     /// `slack_bytes`, so that the next calls have nothing to do.
     ///
-    /// If the disk has too little free space, reserves as much as possible and returns `false`. After a restart, that
-    /// recovers the reservation of the previous process.
+    /// If the disk has too little free space, reserves as much as possible and returns `false`. Reserving as much as
+    /// possible matters after a restart on a full disk: it finds the space that the previous process had already
+    /// reserved for this file.
     pub(crate) fn try_reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<bool, Failure> {
         if self.spare_bytes() >= ahead_bytes
             || (slack_bytes > 0 && self.fits(ahead_bytes + slack_bytes)?)

@@ -110,8 +110,8 @@ impl Slots {
         }
         self.file = replace(disk, &self.path, &self.written)?;
         let dir = self.path.parent().unwrap_or(&self.path);
-        // The writer must not continue with a file whose directory entry may be lost. So every error is fatal here, even a
-        // full disk.
+        // Until the folder is synced, a crash could lose the new file, so the writer must not continue after an error
+        // here. `io::Error::other` hides the error's kind, so that even a full disk is fatal instead of being retried.
         with_context("fsync", dir, disk.sync_dir(dir).map_err(io::Error::other))?;
         self.was_damaged = false;
         Ok(Some(self.path.clone()))
@@ -137,9 +137,9 @@ impl Slots {
                 continue;
             }
             with_context("read", &path, file.read_at(&mut bytes, at))?;
-            // Pick the valid slot with the highest sequence number. If both slots hold the same record, prefer the
-            // original, which is at its sequence number's own position. If only the copy is valid, it counts as the
-            // next write.
+            // Pick the valid slot with the highest sequence number. A save writes the original to the slot that its
+            // sequence number selects, and then a copy to the other slot. If both are valid, prefer the original. If
+            // only the copy is valid, treat it as if it had the next sequence number, which selects the copy's slot.
             let decoded = decode(&bytes, kind, stamp);
             *valid = decoded.is_ok().then_some(bytes);
             match decoded.map(|(sequence, payload)| ((sequence, position(sequence) == at), payload)) {

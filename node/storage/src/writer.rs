@@ -194,8 +194,9 @@ impl Writer {
             let is_full = self
                 .tail
                 .is_full_for(entry.bytes.len(), self.options.segment_bytes);
-            // Try to start a new segment, unless `must_roll` is already set. That flag means that the disk was full at
-            // the last attempt, and the next attempt follows after all waiting commands.
+            // If the segment is full, try to start a new one. Do not try if `must_roll` is already set: the disk was
+            // full at the last attempt, and the writer tries again after it has run all waiting commands. Until then,
+            // entries go into the full segment.
             if is_full && !self.must_roll {
                 self.flush_staged()?;
                 self.must_roll = true;

@@ -7,8 +7,8 @@ use crate::{Interval, MS, Now, SECOND, drifted};
 
 /// Maximum change of a clock model's rate within one second, in parts per 10⁹.
 pub const BEND_PPB_PER_S: i64 = 20_000;
-/// Maximum time between two updates that counts towards the allowed change of the rate. A longer pause allows no larger
-/// change.
+/// An update may change the rate in proportion to the time since the previous update. That time is capped at this
+/// value, so that a long pause does not allow a large sudden change.
 const BEND_AT_ONCE_NS: i64 = 250 * MS;
 /// Cluster time runs at most this much faster or slower than a node's monotonic clock, in parts per 10⁹.
 pub const MAX_MODEL_RATE_PPB: i64 = 2_000_000;
@@ -67,8 +67,9 @@ pub fn bend_ns(age_ns: i64) -> i64 {
 /// Returns how much faster a model must run to correct an error without overshoot, in parts per 10⁹.
 fn approach_ppb(error_ns: i64) -> i64 {
     let proportional = error_ns.saturating_abs() / HORIZON_S;
-    // The highest speed that can still fall to zero before the error is corrected: v² = 2·a·s, where `s` is the error
-    // and `a` is half of [`BEND_PPB_PER_S`].
+    // The rate can change only slowly, so a fast correction would overshoot. Limit the speed `v` like that of a car
+    // that must stop within the distance `s`: v² = 2·a·s. Here `s` is the error, and the deceleration `a` is half of
+    // [`BEND_PPB_PER_S`].
     let braking = (i128::from(error_ns.saturating_abs()) * i128::from(BEND_PPB_PER_S)).isqrt();
     let speed = proportional.min(i64::try_from(braking).unwrap_or(MAX_MODEL_RATE_PPB));
     speed.min(MAX_MODEL_RATE_PPB) * error_ns.signum()

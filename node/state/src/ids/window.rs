@@ -166,7 +166,8 @@ impl DedupWindow {
         let (queue, forgotten) = (&self.queue, self.forgotten);
         let at = |number: &u64| &queue[queue_position(*number, forgotten)];
         // The key may already be in the table: a stream with a shorter duplicate window accepts an id again while the
-        // id is still in the queue.
+        // id is still in the queue. In that case, overwrite the table's entry, so that a lookup finds the newest
+        // occurrence.
         let is_same = |number: &u64| at(number).key == id.key;
         self.numbers[table_of(id.key)]
             .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
@@ -300,8 +301,8 @@ fn hash_key(key: Key) -> u64 {
     key[0] ^ key[1].wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// Hashes the parts of a record that must be identical in a retry. Conditions such as `expect_key` may differ, and so
-/// may the other records of an atomic batch.
+/// Hashes the parts of a record that must be identical in a retry. The hash leaves out what a retry may change:
+/// conditions such as `expect_key`, and the other records of an atomic batch.
 pub(crate) fn content(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
     if let Some(extras) = &record.extras {

@@ -36,9 +36,11 @@ impl Job {
         }
     }
 
-    /// Returns the index of the log entry that must be on disk before this index job begins. Otherwise, after a power
-    /// failure, the index could refer to entries that the log has lost. A cut could also have deleted records whose
-    /// copies never reached the disk.
+    /// Returns the index of the log entry that must be on disk before this index job begins.
+    ///
+    /// If the job began earlier, a power failure could do harm in two ways. A saved segment could refer to entries that
+    /// the log has lost. And a cut could have deleted records before their copies, which cleaning appends to the log,
+    /// reached the disk.
     pub fn needed_entry(&self) -> Option<u64> {
         match self {
             Self::Cut {

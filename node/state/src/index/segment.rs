@@ -78,7 +78,8 @@ pub(crate) struct GrowingSegment {
     pub weight: u64,
     /// How many of `bytes` belong to topics without settings, and so count for the cluster's `retention`.
     pub retained_bytes: u64,
-    /// The index of the first log entry whose live records cleaning had not yet copied when this segment began.
+    /// How far cleaning had come when this segment began: the index of the first log entry whose live records were not
+    /// copied yet.
     pub uncleaned: u64,
     /// Whether the newest entry is a seal, by which the leader ends the segment early.
     pub is_ended: bool,

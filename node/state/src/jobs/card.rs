@@ -123,8 +123,9 @@ pub enum StoredResult {
     Released(u64),
     /// The result was dropped, because storing it in `results.<queue>` would have exceeded a limit.
     NoRoom,
-    /// Like `Note`, for a result that is really empty. Otherwise, a note with an empty body only says why the result is
-    /// missing. Cards have this variant from log format 6 on.
+    /// Like `Note`, for a job whose result is the empty body. It needs a variant of its own, because under `Note` an
+    /// empty body means that the result is missing, and the note only says why. Cards have this variant from log format
+    /// 6 on.
     EmptyNote(u64),
 }
 

@@ -55,7 +55,9 @@ struct IndexedValues {
     /// For an unreported crash: `(register number, time from which a worker may claim it)`.
     crash: Option<(u64, u64)>,
     /// How much the card counts towards `max_ended_jobs`: 1 for the card and 1 for each step, because steps take memory
-    /// too. For a card that cannot be removed yet, this is 0, and the steps count in `open_steps` instead.
+    /// too.
+    ///
+    /// While the card cannot be removed yet, this field is 0. The card's steps then count in `open_steps`.
     finished: u64,
     open_steps: u64,
 }

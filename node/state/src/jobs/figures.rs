@@ -120,8 +120,8 @@ impl Figures {
         }
     }
 
-    /// Forgets each job name for which `is_used` returns false, because an erasure must leave no text of a deleted job. The
-    /// counts of such a name move to its queue's shared row.
+    /// Forgets each job name for which `is_used` returns false, and adds its counts to the queue's shared row (the row
+    /// with the name `None`). A job's name is text from that job, and an erasure must leave no text of a deleted job.
     pub(crate) fn erase_names(&mut self, is_used: impl Fn(&str) -> bool) {
         let is_unused = |(_, name): &&RowKey| {
             name.as_deref()

@@ -12,8 +12,8 @@ use super::card::Slot;
 
 /// The index is split into this many hash tables, so that resizing one table takes little time.
 const TABLES: usize = 256;
-/// The number of bits in which a hash table entry stores the card's slot. That is enough for 2^39 jobs, counted from
-/// the queue's first card.
+/// The number of bits in which a hash table entry stores the card's slot. One bit says whether the slot is a delayed
+/// one. The other 39 are enough for 2^39 jobs, counted from the queue's first card.
 const SLOT_BITS: u32 = 40;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 

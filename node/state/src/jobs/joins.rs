@@ -54,8 +54,9 @@ pub(crate) struct Outcome {
     /// Whether the parent's last attempt failed because of this join's children. After a retry, the flag stays set until the
     /// parent has listed the children again.
     pub is_blamed: bool,
-    /// Whether the parent was retried after this join's children ended, and the retry has not yet stored the children
-    /// without results again.
+    /// Whether a retry of the parent still applies to this join. It is set if the join was already complete, and not
+    /// blamed for the failure, when the parent was retried. If a later attempt fails because of this join, the join is
+    /// reopened at once, so that its children without results are stored again.
     pub is_retry_due: bool,
 }
 
@@ -241,7 +242,8 @@ impl Join {
         self.is_complete && !self.is_detached
     }
 
-    /// Returns whether the children that lack results are stored anew when the parent lists them.
+    /// Returns whether the parent's next listing of its children stores those without a result again, so that they
+    /// rerun. This is the case after the parent has failed because of this join and was retried.
     pub(crate) fn renews(&self) -> bool {
         self.outcome.is_blamed && !self.is_complete && !mutant::is_broken(Mutant::MissingResultNotRenewed)
     }
@@ -377,7 +379,8 @@ impl Joins {
 
     /// Records a child's final state in its join. An `end` of `None` marks the child as unfinished again.
     pub(crate) fn note_end(&mut self, link: ParentLink, end: Option<JobState>) {
-        // Check the position too, because an aborted restore can leave a join without some of its children.
+        // Ignore the end if the join is gone or final. Also ignore a position beyond the join's last child: an aborted
+        // restore can leave a join without some of its children.
         if self
             .get(link.join)
             .is_none_or(|join| join.is_final() || link.position >= join.counts.total)

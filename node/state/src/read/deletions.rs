@@ -11,9 +11,10 @@ impl State {
         self.topics.trims.since(from, self.next_index())
     }
 
-    /// Returns whether `topic` may have deleted, from its start, a record that was first written at the log index
-    /// `from` or later. Ignores the records that the cluster's retention has deleted. The answer is exact only in the
-    /// growing index segment.
+    /// Returns whether deleting from the start of `topic` may have removed a record that was first written at the log
+    /// index `from` or later. Deletions by the cluster's retention do not count.
+    ///
+    /// The answer is exact only if `from` is in the growing index segment. Otherwise it can be a false positive.
     pub fn may_have_trimmed(&self, topic: &Topic, mut from: u64) -> bool {
         // The topic was deleted or recreated after `from`. Nothing is known about the records of the earlier topic with
         // this name, so assume that some were affected.

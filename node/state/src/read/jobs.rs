@@ -101,9 +101,9 @@ impl State {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
-            // The request names a serial that the state does not know. Do not search by id, because that could find the
-            // result of another job with the same id. The exception is a job that was stored before the queue began to
-            // keep cards.
+            // The request names a serial that the state does not know. Give up instead of searching by id, which could
+            // find the result of another job with the same id. Search by id only if the serial is from before the queue
+            // began to keep cards, because such a job has no card.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.number_of(queue).is_none_or(|number| {
                     Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -142,7 +142,8 @@ impl State {
         if view.details.id.is_empty() {
             view.details.id.clone_from(&job.id);
         }
-        // Compare the id, too: a cluster that was restored from a backup reuses the serials of the jobs that it lost.
+        // If the request has both a serial and an id, both must match. The serial alone could name another job: a
+        // cluster that was restored from a backup reuses the serials of the jobs that it lost.
         (job.serial.is_none() || job.id.is_empty() || view.details.id == job.id).then_some(view)
     }
 
@@ -192,8 +193,8 @@ impl State {
         )
     }
 
-    /// Returns the serial of the newest job with this id. If that enqueue was dropped as a duplicate of another job,
-    /// returns the other job's serial.
+    /// Returns the serial of the newest job with this id. If the enqueue with this id was dropped as a duplicate,
+    /// returns the serial of the job that was kept instead.
     fn serial_of_id(&self, number: u64, id: &str) -> Option<u64> {
         let queue = &self.jobs.register(number).queue;
         let sought = Record {

@@ -132,8 +132,8 @@ impl Selection {
         while let Some(position) = positions.next() {
             let first = position.base_offset;
             // An entry's records end where those of the next position begin. The last position has no next one, so
-            // assume that its entry has one record. If a needed entry is dropped because of that, the next lookup
-            // starts there.
+            // assume that its entry has one record. That guess may drop a needed entry, which does no harm: the next
+            // lookup starts at that entry.
             let end = positions.peek().map_or(first + 1, |next| next.base_offset);
             let at = self.unread.partition_point(|stored| stored.offsets.end <= first);
             if self

@@ -128,8 +128,9 @@ impl Scheduled {
         if old.schedule.times == self.schedule.times {
             self.plan = old.plan;
         }
-        // Keep the later `after_ms`, because runs may have been stored since the new plan was computed. The leader then
-        // moves the plan past these runs.
+        // The runs up to `after_ms` are over. The old schedule may have stored further runs since the new plan was
+        // computed, so keep the later of the two values. The leader then moves the plan past those runs instead of
+        // repeating them.
         self.plan.after_ms = self.plan.after_ms.max(old.plan.after_ms);
     }
 }

@@ -35,7 +35,8 @@ impl Streams {
             !definition.is_work_queue || revision > 0 || without_key.is_none(),
             StreamRefusal::WorkQueueNeedsKeys,
         )?;
-        // A new stream has no consumers, so retention by interest would delete all of the topic's existing records.
+        // Refuse to create a stream with retention by interest on a topic that has records. A new stream has no
+        // consumers, so no record would be of interest, and all would be deleted.
         let has_records = topics.get(name).is_some_and(|topic| topic.records() > 0);
         require(
             !(definition.rules.by_interest && revision == 0 && has_records),

@@ -68,8 +68,8 @@ impl ClusterTime {
         self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
     }
 
-    /// Lowers `lead_ms` if the leader's `tick` record shows that cluster time was set back. Other records cannot show
-    /// this: their timestamps may be old just because they waited before being committed.
+    /// Lowers `lead_ms` if the leader's `tick` record shows that cluster time was set back. Only a tick is trusted for
+    /// this. Any other record can have an old timestamp merely because it waited before being committed.
     pub(crate) fn tick(&mut self, tick: &Record, clock_ms: u64) {
         let [_, most_ms] = leads_of(tick, clock_ms);
         if self.lead_ms.is_some_and(|ms| most_ms + SET_BACK_MS < ms) {
@@ -140,9 +140,11 @@ impl Streams {
                     time.downtime_ms += lead_ms.abs_diff(known_ms);
                 }
             }
-            // Count no downtime in the two remaining cases. Either there is no earlier lead (cluster time minus the
-            // replicated clock) to compare with. Or the earlier lead came from an unsynchronised clock in this term, so
-            // any change is only that clock's error.
+            // Count no downtime in the two remaining cases:
+            //
+            // - There is no earlier lead (cluster time minus the replicated clock) to compare with.
+            // - The earlier lead came from an unsynchronised clock in this same term. A change of the lead then shows
+            //   that clock's error, not an outage.
             _ => {}
         }
         (time.lead_ms, time.term, time.is_synchronised) = (Some(lead_ms), term, is_synchronised);

@@ -72,8 +72,8 @@ impl Streams {
 
     fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut WorkBudget) {
         work.spend(WorkBudget::REMOVAL);
-        // Remove the message with `consume`, which does not schedule a later check of the stream's consumers for
-        // deleted messages. That check is unnecessary, because no consumer waits for this message.
+        // Deleting a message normally schedules a check of the stream's consumers, in case one of them waits for the
+        // message. No consumer waits for this message, so use `consume`, which skips that check.
         let dropped = topics.consume(name, |topic| _ = topic.remove(offset));
         self.tasks.end_schedules(name, &dropped);
     }

@@ -154,8 +154,8 @@ impl Streams {
         }
     }
 
-    /// Removes the leader task that `record` fulfils, if any. Returns false if the task is already gone, or if its
-    /// schedule's message is deleted.
+    /// If `record` fulfils a leader task, removes that task. Returns false if the task is already gone, or if the task
+    /// is a schedule whose message was deleted. Returns true for a record that fulfils no task.
     pub(crate) fn complete_task(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()

@@ -169,8 +169,8 @@ impl Calm {
                     lane: lane.clone(),
                     changes,
                 });
-                // If the lane is still paused, it does not exist now. The settings of such a lane can only be removed,
-                // so reset them all.
+                // If the lane is still paused, the request was refused because the lane does not currently exist. The
+                // only change that such a lane accepts is the removal of its settings, so reset them all.
                 if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
                     let changes = (&wiber_protocol::settings::LanePolicy::DEFAULT.all()).into();
                     self.act(WorkAction::SetLane { lane, changes });

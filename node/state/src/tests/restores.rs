@@ -322,7 +322,8 @@ fn run(seed: u64) -> Result<usize, String> {
         ["other", "new"].map(declare).into(),
     );
 
-    // Restore three times: records expire during the first restore, and the second restore is left half done.
+    // Restore three times. The first restore goes into a clone and is slow, so that records expire meanwhile. The
+    // second is left half done. The third runs to its end, and its result is compared with the source.
     restore(&export, &records, &mut target.clone(), (1, 150, u64::MAX))?;
     drop(restore(&export, &records, &mut target, (2, 0, log.below(40))));
     restore(&export, &records, &mut target, (3, 0, u64::MAX))?;

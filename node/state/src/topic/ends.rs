@@ -44,8 +44,8 @@ pub(crate) struct DeletionCounts {
     /// The next offset at which the topic looks for done records to delete. This cursor skips an ended record that
     /// another consumer still needs. Such a record is deleted when its last consumer is done.
     cursor: u64,
-    /// The earliest time at which the job of the cursor's next record can have ended, by the replicated clock. The record
-    /// may be deleted `keep_done_ms` after its job ended.
+    /// A lower bound for when the job of the record at `cursor` ended, by the replicated clock. A record may be deleted
+    /// `keep_done_ms` after its job ended, so this value tells when the cursor next has work.
     next_ms: Option<u64>,
     /// The ended records below this offset may be deleted even before `keep_done_ms` has passed.
     hurry_below: u64,
@@ -333,8 +333,8 @@ impl Topic {
     pub(crate) fn follow_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {
-            // The topic's `lead_ms` is unknown here. Pass the maximum, so that the cursor checks the record too early
-            // rather than too late.
+            // The topic's `lead_ms` is unknown here, so pass the maximum. That makes the record look as old as
+            // possible, so the cursor checks it too early rather than too late.
             self.revisit(oldest, u64::MAX);
         }
     }

@@ -39,9 +39,12 @@ impl Topic {
         }
     }
 
-    /// Returns whether `record` needs its own row in the topic's table. Two of the cases need explaining. If the topic
-    /// has a message that never expires, later records must be deleted from the middle of the topic, which requires
-    /// rows. If `is_unsure` is true, the record's date may have to be corrected later, which also requires a row.
+    /// Returns whether `record` needs its own row in the topic's table, instead of being part of a span. Two of the
+    /// cases need explaining:
+    ///
+    /// - The topic has a message that never expires. Later records then expire from the middle of the topic, and only a
+    ///   record with a row can be deleted there.
+    /// - `is_unsure` is true, so the record's date may have to be corrected later. The correction requires a row.
     pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()

@@ -149,8 +149,8 @@ impl Topic {
         let first_bytes = reader.varint_u32("first span")?;
         self.read_lists(reader)?;
         self.trim(start);
-        // Use the saved size of the first span. The writer may have trimmed the span in several steps, which rounds
-        // differently from the single trim above.
+        // Overwrite the first span's size with the saved size. Each trim rounds a span's size, so the single trim above
+        // can give another result than the several trims on the node that saved the topic.
         if let Some(span) = self.spans.front_mut().filter(|span| span.first == start) {
             self.span_bytes = self.span_bytes - u64::from(span.bytes) + u64::from(first_bytes);
             span.bytes = first_bytes;

@@ -64,8 +64,8 @@ pub(super) struct Summary {
 impl SummaryRow {
     pub(super) fn of(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
-        // Leave the hidden topic of job notes out of the record count. Read markers are counted, because older
-        // versions, which do not know read markers, count their records too.
+        // Leave the hidden topic of job notes out of the record count. The hidden topic of read markers stays in the
+        // count, to agree with older versions: they do not know read markers, and count them as ordinary records.
         let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {

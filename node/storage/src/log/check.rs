@@ -171,7 +171,8 @@ impl Log {
             let known = state.segments.iter_mut().find(|known| known.id == segment.id);
             if let Some(known) = known.filter(|_| is_current) {
                 known.suspicion = None;
-                // Add the scan's points to the sparse index, so that readers can skip damage in purged entries.
+                // Add the frame positions that the scan found to the sparse index. The scan skips damage in purged
+                // entries, so a reader that starts at one of these positions gets past that damage too.
                 known.add_points_of(&scanned);
             }
         }

@@ -45,8 +45,8 @@ impl Log {
         let state = &locked.state;
         let is_kept = index.saturating_add(1) >= state.first_index;
         let is_flushed = state.flushed_index().is_some_and(|flushed| index <= flushed);
-        // If the entry is just before the first segment, use that segment: its header contains the mark of the entry
-        // before it.
+        // Find the segment that contains the entry. The entry just before the first segment is in no segment, but that
+        // segment's header stores its mark. So use the first segment for that entry.
         let segment = match position_of(&state.segments, index) {
             Some(at) => state.segments.get(at),
             None => state

@@ -65,7 +65,8 @@ impl Log {
         self.in_file(index, read).ok()
     }
 
-    /// Like [`Self::read_unchecked`], but reads only the requested bytes. Reads from memory if possible.
+    /// Like [`Self::read_unchecked`], but the caller supplies the frame's position. So the frame need not be searched
+    /// for, and only the requested bytes are read. Reads from memory if possible.
     pub fn read_unchecked_at(&self, place: FramePosition, bytes: Range<usize>) -> io::Result<Bytes> {
         let hot = self.read_hot(place.index, place.index + 1, 0);
         if let Some(found) = hot.as_ref().and_then(|hot| hot.first()?.bytes.get(bytes.clone())) {

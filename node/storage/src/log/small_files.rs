@@ -83,7 +83,8 @@ impl Writer {
         if summary::pairs(&*self.disk, &self.dir, &segment).is_some() {
             return None;
         }
-        // Rewrite the summary. If that fails, report no damage, because the log can be opened without a summary.
+        // Rewrite the summary. Report a repair only if the write succeeded and the summary was expected to exist. A
+        // failed write is not reported as damage, because the log can be opened without a summary.
         (self.summarise(&segment) && !segment.lacks_summary)
             .then(|| FileDamage::Repaired(summary::path(&self.dir, segment.base_index)))
     }

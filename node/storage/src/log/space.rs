@@ -52,8 +52,8 @@ impl Log {
         self.inner.shared.lock().demand.extra_bytes = bytes;
     }
 
-    /// Keeps a further `bytes` reserved for copies of old entries, which are announced with [`Self::note_copy`]. If
-    /// disk space `is_scarce`, the log reserves hardly more than it needs.
+    /// Keeps a further `bytes` reserved for copies of old entries, which are announced with [`Self::note_copy`]. The
+    /// log normally reserves some slack beyond what it needs. If `is_scarce` is true, it reserves much less slack.
     pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
         let purged_bytes = self.purged_bytes();
         let mut locked = self.inner.shared.lock();

@@ -95,9 +95,11 @@ impl Examiner<'_> {
             }
             let scanned = scan_frames(&mut window, &mut segment, &mut terms, self.start.first_index);
             let scanned = scanned.map_err(io("read", window.path()))?;
-            // Check that this segment contains all entries up to the start of the next one, because it was flushed
-            // before the next one was created. Ignore a torn next segment if a crash interrupted the emptying of the
-            // log: the old entries are then not needed.
+            // A segment is flushed before the next one is created. So this segment must contain all entries up to the
+            // start of the next one, even if that one is torn.
+            //
+            // The exception is a torn segment that begins at the log's start. A crash then interrupted the emptying of
+            // the log, and the old entries are not needed.
             let torn = torn
                 .map(|torn| torn.base)
                 .filter(|base| *base != self.start.first_index);

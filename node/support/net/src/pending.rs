@@ -36,7 +36,8 @@ impl Pending {
 
     pub fn add(&self, client: IpAddr) -> PendingSlot {
         let mut connections = self.connections.lock();
-        // Search the list only when it is full. Otherwise many simultaneous logins would take quadratic time.
+        // Remove the ended connections only when the list is full. Scanning it for every new connection would take
+        // quadratic time when many clients log in at once.
         if connections.len() >= self.limit {
             connections.retain(|(_, ended)| !ended.is_cancelled());
         }

@@ -127,7 +127,8 @@ fn bind_with<T>(
             address.set_port(port);
             match bind_one(address) {
                 Ok(listener) => return Ok(listener),
-                // Do not try the host's next address. Otherwise a second process of the same node could bind to it.
+                // The port is in use, perhaps by another process of this same node. Fail instead of trying the host's
+                // next address, where the bind could succeed and let the node run twice.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
                 Err(error) => last = error,
             }

@@ -24,10 +24,11 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval between two reads of the kernel's socket table.
 const PERIOD: Duration = Duration::from_secs(5);
-/// A connection ends when its packets stay unanswered for this long, and their number has risen meanwhile.
+/// A connection ends when its packets stay unanswered for this long. The number of unanswered packets must also have
+/// risen during this time.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// For this long after [`Watch::suspect`], [`SUSPECT_PACKETS`] unanswered packets in a row end the connection. Sending that
-/// many packets takes at least 1.4 s.
+/// How long a connection stays suspected after [`Watch::suspect`]. During this time, [`SUSPECT_PACKETS`] unanswered
+/// packets in a row end the connection. Sending that many packets takes at least 1.4 s.
 const SUSPECT_FOR: Duration = Duration::from_secs(5);
 const SUSPECT_PACKETS: u32 = 3;
 /// The interval between two reads of the socket table while a connection is suspected.
@@ -110,8 +111,10 @@ impl Watch {
         });
     }
 
-    /// Marks the connection of `peer` as shared by many clients. A shared connection is never suspected. Otherwise one
-    /// of its clients would almost always make it suspect, and a short network fault would disconnect them all.
+    /// Marks the connection of `peer` as shared by many clients, which exempts it from suspicion.
+    ///
+    /// With so many clients, there would almost always be one that gets the connection suspected. A short network fault
+    /// would then disconnect them all.
     pub fn note_shared(&self, peer: SocketAddr) {
         self.edit(peer, |watched| watched.is_shared = true);
     }
@@ -127,7 +130,9 @@ impl Watch {
     /// Checks the connections at regular intervals. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut has_suspects, mut has_warned) = (false, false);
-        // The kernel's counters and the time of the last check. Only set if that check was expensive and found nothing.
+        // `(the kernel's count of timeouts, time)` at the last read of the socket table. Set only if the table was long
+        // and no connection had unanswered packets. While the count stays the same, the loop skips the expensive read,
+        // for up to `LONGEST_REST`.
         let mut calm: Option<(u64, Instant)> = None;
         loop {
             if std::mem::take(&mut has_suspects) || timeout(PERIOD, self.suspected.notified()).await.is_ok() {

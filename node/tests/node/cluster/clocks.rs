@@ -196,7 +196,8 @@ fn after_a_majority_of_clocks_was_set_back_all_nodes_stamp_records_with_the_corr
     let mut conn = cluster.conn(2);
     conn.send(format!("READ t --since {}\n", after[0].corrected_ts));
     for record in &after {
-        // The record from before the step may come first, because its time is an hour too late.
+        // Skip other records. The record from before the clock step has a timestamp that is an hour too late, so
+        // `--since` may return it first.
         let text = format!("\"text\":\"{}\"", record.text);
         let line = conn.skip_while(|line| line.starts_with("RECORD ") && !line.contains(&text));
         assert!(line.contains(&text), "{line}");

@@ -148,7 +148,8 @@ fn sigterm_hands_leadership_over_and_exits_0() {
     let status = cluster.wait_for_exit(old);
     assert_eq!(status.code(), Some(0), "{status:?}");
     let new = cluster.wait_for_leader();
-    // If the old leader had not handed over its leadership, the other nodes would have waited for the end of its lease.
+    // The time limit proves that the old leader handed over its leadership. Without a handover, the other nodes would
+    // have waited longer, until its lease ended.
     assert!(
         signalled.elapsed() <= Duration::from_secs(2),
         "{:?}",
@@ -195,8 +196,9 @@ fn leadership_is_not_handed_to_a_node_that_is_gone() {
             .as_array()?
             .iter()
             .find(|peer| peer["id"] == node_id(gone).as_str())?;
-        // A follower that was killed before its first answer has no `last_ack_ms`. In a steady cluster, a follower
-        // counts as available for 2 seconds after its last answer.
+        // Wait until the leader counts the killed follower as unavailable. In a steady cluster, that happens 2 seconds
+        // after the follower's last answer. `last_ack_ms` is missing if the follower was killed before its first
+        // answer.
         let is_missed = peer["last_ack_ms"].as_u64().is_none_or(|ago_ms| ago_ms > 3_000);
         is_missed.then_some(())
     });

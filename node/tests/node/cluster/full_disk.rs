@@ -152,7 +152,7 @@ fn a_queue_on_full_disks_is_worked_off() {
         let job: serde_json::Value = serde_json::from_str(&worker.line()["RECORD ".len()..]).unwrap();
         format!("q workers --receipt {}", job["receipt"].as_str().unwrap())
     };
-    // The refusal of a publish must not extend to the answer that arrives with it.
+    // Send a publish and a `NACK` together. The full disk may refuse the publish, but the `NACK` must still succeed.
     conn.send(format!("PUB q late\nNACK {}\n", next_job()));
     let (late, nacked) = (conn.line(), conn.line());
     assert!(nacked.starts_with("OK "), "{nacked}");

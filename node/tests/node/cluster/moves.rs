@@ -114,7 +114,8 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
         copied.start_node(at);
     }
     copied.publish_surely("t", "copy");
-    // The copy compares its addresses once a second. It may store none while the address of n3 is unknown.
+    // The copied cluster compares its addresses once a second, so give it time to do so. It must not store any new
+    // address while the address of n3 is unknown.
     wait_for("the copy has run for some seconds", TIMEOUT, || {
         let uptime = copied.status(1)?["uptime_ms"].as_u64()?;
         (uptime > 2_500).then_some(())

@@ -103,8 +103,8 @@ impl Client {
     fn await_subscriptions_of(&mut self, other: &mut Self) {
         let subject = format!("known.{}", rand::random::<u64>());
         other.sync(&format!("SUB {subject} 98\nUNSUB 98 1"));
-        // Wait until a message really arrives. Nodes use one connection per direction, so a node can know a
-        // subscription before it can send to it.
+        // Wait until a message really arrives. It is not enough that this node knows the subscription. Nodes use one
+        // connection per direction, so the connection that carries messages to the subscriber's node may not be up yet.
         wait_for("a message for the subscription", TIMEOUT, || {
             self.sync(&format!("PUB {subject} 0\n"));
             other.sync("PONG").pop()
@@ -198,7 +198,7 @@ fn a_slow_subscriber_is_disconnected_and_a_cut_link_drops_counted_messages() {
     distant.sync("SUB large 1");
     publisher.await_subscriptions_of(&mut distant);
 
-    // The other direction stays open, so that n1 keeps its connection.
+    // Cut only the direction from n1 to n2. The other direction stays open, so that n1 keeps its connection.
     let cut = json!({"kind": "cut", "node": "n1", "to": "n2", "amount": 1});
     assert_eq!(cluster.post(0, "/faults/set", &cut.to_string()).unwrap().0, 200);
     let message = format!("PUB large 1000000\r\n{}\r\n", "x".repeat(1_000_000));

@@ -128,7 +128,8 @@ fn share_of(rate: usize, seconds: usize) -> f64 {
     share
 }
 
-/// A busy machine may not reach the rate. So the share is checked only in a longer run, which `WIBER_RATE_SECONDS` asks for.
+/// The test always checks that the rate is not exceeded. It checks that the workers reach 90% of the rate only in a
+/// longer run, which `WIBER_RATE_SECONDS` asks for, because a busy machine may be too slow.
 #[test]
 fn no_second_of_the_log_has_more_deliveries_than_the_rate() {
     let seconds = std::env::var("WIBER_RATE_SECONDS")

@@ -127,8 +127,8 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 
     replace_nodes(cluster, old, new, &publishers, &members);
     served.check_and_add(cluster);
-    // Fill an extra index segment, because cleaning will cut the first one: over a third of it is deleted records from
-    // the archive.
+    // Fill an extra index segment before the ones that the test compares. Cleaning will cut the first segment, because
+    // over a third of it consists of deleted records from the archive.
     if released_format() > 1 {
         add_index_segment(cluster, "early");
     }

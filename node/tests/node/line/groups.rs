@@ -71,7 +71,8 @@ fn ack(conn: &mut Conn, offset: u64) {
     conn.check(&format!("ACK t g {offset}"), &format!("OK acked t g {offset}"));
 }
 
-/// Checks the answer to a command, and returns what [`next`] does. One commit causes the answer and the record, so either can come first.
+/// Sends `command`, checks its answer, and returns the next record like [`next`]. The same commit causes both the
+/// answer and the record, so they can arrive in either order.
 #[track_caller]
 fn next_after(conn: &mut Conn, command: &str, answer: &str) -> (u64, u64) {
     conn.send(format!("{command}\n"));

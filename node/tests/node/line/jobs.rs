@@ -261,7 +261,8 @@ fn every_node_knows_the_workers_and_the_figures_also_when_it_is_cut_off() {
 fn a_search_finds_a_text_in_each_part_of_a_job_on_the_disk() {
     let (mut cluster, mut conn) = queue(1);
     let fields = ["id", "name", "key", "unique", "data", "error", "result"];
-    // The entries of the jobs between the matches are skipped without decoding.
+    // Put the search text into one field at a time. Surround each matching job with two jobs that do not match, so that
+    // the search has log entries to skip without decoding them.
     for (number, field) in fields.into_iter().flat_map(|field| ["", field, ""]).enumerate() {
         let [id, name, key, unique, data, error, result] =
             fields.map(|of| if of == field { "Needle" } else { "others" });

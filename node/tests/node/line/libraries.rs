@@ -74,7 +74,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     conn.ask("PUB q runs");
     let running = frozen.line();
     assert_eq!(frozen.ask("TAKEN q workers"), "OK holding true");
-    // Delay the job until the worker's last sign of life is too old to count.
+    // Delay the job, so that the worker's last sign of life is too old to count by the time the job is delivered.
     conn.ask("PUBLISH q 1 --id unseen --delay 100\nx");
     assert_eq!(offset_and_attempt(&frozen.line()), (2, 1));
 
@@ -99,7 +99,7 @@ fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
     cluster.await_answer(0, "QUEUE q --ack-timeout 3000", "OK queue");
     frozen.ask("WORK q workers");
     frozen.ask("HOLD q workers --for 3600000");
-    // The delays space the pings as the libraries of 0.2.0 do.
+    // Delay each job by 400 ms, so that the pings are as far apart as those of the 0.2.0 client libraries.
     for id in 0..6 {
         conn.ask(&format!("PUBLISH q 1 --id {id} --delay 400\nx"));
         conn.ask(&format!("ACK q workers --receipt {}", receipt(&frozen.line())));

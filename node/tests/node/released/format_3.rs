@@ -73,9 +73,11 @@ pub(super) fn check_with(cluster: &Cluster, expected: &Value, topics: usize, end
         continue_jobs(&mut conn, &topic);
         runtime.block_on(async {
             let context = connect(cluster, 0).await;
-            // The consumer `a` has acknowledged this message already, so the stream deletes it.
+            // The other consumer, `a`, has already acknowledged this message. So the stream deletes the message when
+            // `b` acknowledges it too.
             acknowledge_next(&context, &format!("NEWS{ending}"), "b", 4, 8).await;
-            // The first message is a dead letter, and the key of the second one is locked.
+            // The consumer continues at message 3, because message 1 is a dead letter and the key of message 2 is
+            // locked.
             acknowledge_next(&context, &format!("KEYED{ending}"), "c", 3, 6).await;
         });
     }

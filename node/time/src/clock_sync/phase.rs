@@ -19,8 +19,8 @@ const SAME_TIME_NS: i64 = MS;
 pub(super) enum Phase {
     /// The node has no clock model, because it has just started or has left its clock model.
     Waiting {
-        /// The monotonic time since which a majority of wall clocks has agreed. Time counts only once peers can no
-        /// longer rely on this node's old clock model.
+        /// The monotonic time since which a majority of wall clocks has agreed. It stays `None` while peers may still
+        /// rely on this node's old clock model.
         agreed_ns: Option<i64>,
     },
     /// The node uses a clock model, and peers may rely on it.
@@ -143,8 +143,8 @@ impl ClockSync {
     /// Chooses the clock model that most peers use. Returns how far its cluster time is ahead of this node's monotonic
     /// clock, and its rate.
     ///
-    /// If less than a majority uses the model, it must differ by at most [`STEP_NS`] from the wall clocks. Otherwise,
-    /// this node would soon leave it again.
+    /// Returns `None` unless a majority of voters uses the model, or the model is within [`STEP_NS`] of the agreeing
+    /// wall clocks. This node would soon leave any other model again.
     fn model_to_adopt(&self, now: &Now) -> Option<(i64, i64)> {
         let steady = self.steady_models(now.mono_ns);
         let wide: Vec<Interval> = steady
@@ -202,8 +202,9 @@ impl ClockSync {
         let leave_reason = self
             .reason_to_leave(&model, wall_lead_ns, now.mono_ns)
             .map(|new| {
-                // Restart the delay when the reason changes to or from `Ahead`. That reason may last for hours, which
-                // must not count towards the delay for another reason.
+                // A node leaves its model only after the reason has lasted for `LEAVE_DELAY_NS`. Restart that delay
+                // when the reason changes to or from `Ahead`. `Ahead` can last for hours, and that time must not count
+                // for a different reason.
                 let before = leave_reason.filter(|(old, _)| old.is_ahead() == new.is_ahead());
                 (new, before.map_or(now.mono_ns, |(_, since_ns)| since_ns))
             });

@@ -76,8 +76,9 @@ impl Row {
         }
     }
 
-    /// Returns the row's three time series up to `date_ms`. Each also includes the bucket after `date_ms`, because the
-    /// reader's clock can be a little behind.
+    /// Returns the row's three time series up to `date_ms`. Each series also includes the next bucket after the one
+    /// that contains `date_ms`. The reader's clock can be a little behind, so the newest events may already be in that
+    /// bucket.
     pub(crate) fn series(&self, date_ms: u64) -> [Vec<Bucket>; 3] {
         std::array::from_fn(|at| {
             let (length_ms, most) = FIGURE_SERIES[at];
@@ -106,8 +107,9 @@ impl Row {
     }
 }
 
-/// Finds or adds the bucket `number`. A full series drops only the bucket farthest from `number`, so a clock jump does
-/// not erase the whole history.
+/// Finds or adds the bucket `number`. If the series already has `most` buckets, drops one to make room: the bucket
+/// farthest from `number`. Buckets are not dropped for their age here, because a clock jump would then erase the whole
+/// history.
 fn bucket_at(buckets: &mut Vec<Bucket>, number: i64, most: u64) -> &mut Bucket {
     if let Some(at) = buckets.iter().rposition(|bucket| bucket.at_ms == number) {
         return &mut buckets[at];

@@ -169,8 +169,8 @@ impl State {
         (found, Some(position))
     }
 
-    /// Visits the few jobs that hold a unique name. A job that waits for the name is stored as a delayed job, so it is
-    /// visited first.
+    /// Does one step of a search by unique name. Visits only the few jobs that hold the name or wait for it. A job that
+    /// waits for the name is stored as a delayed job, and delayed jobs are visited first.
     fn search_holders<T>(
         &self,
         number: u64,

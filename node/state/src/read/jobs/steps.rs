@@ -23,8 +23,8 @@ use crate::{
 const PAGE_BYTES: u64 = 1 << 20;
 const PASSED_CHILDREN: usize = 65_536;
 const VISITED_CHILDREN: usize = 2_048;
-/// The search for the reason why a parent is blocked examines the first open children of a join, up to this number. It
-/// examines a later child only if it has not yet examined any child in the same queue.
+/// Limits the search for the reason why a parent is blocked. The search examines this many open children at the start
+/// of a join. After those, it examines one child from each queue that it has not seen yet.
 const FIRST_CHILDREN: usize = 16;
 const EXAMINED_JOBS: usize = 64;
 
@@ -98,7 +98,8 @@ impl State {
         shown
     }
 
-    /// Fills in the job's progress and the step in which it sleeps. Both listings and full records show these fields.
+    /// Fills in the job's progress and the step in which it sleeps. Both listings and a job's full details show these
+    /// fields.
     pub(super) fn add_progress(&self, card: &Card, record: &mut JobRecord) {
         record.progress = card.progress.map(|of| {
             Reported {

@@ -25,8 +25,9 @@ impl State {
 
     /// Removes entries whose matching records are known to be deleted, so that nobody reads them.
     pub fn drop_dead(&self, entries: &mut Vec<Matched>) {
-        // The entries are visited newest first. For each topic, `ends` holds the lowest offset seen so far. The topic's
-        // records in the current entry lie below that offset.
+        // Visit the entries newest first, to learn where each entry's records end: a topic's records in one entry end
+        // where its records in the next newer entry begin. For each topic, `ends` holds that offset, the lowest one
+        // seen so far.
         let mut ends = BTreeMap::new();
         let mut may_be_stored = |name: &Arc<str>, first: u64, log_index: u64| {
             let topic = self

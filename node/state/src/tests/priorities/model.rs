@@ -171,8 +171,8 @@ impl Model {
         });
     }
 
-    /// Moves the queue to a random offset after the last cancelled job. The queue forgets the cancelled jobs that it
-    /// has passed, so it must not be moved back before them.
+    /// Moves the queue to a random offset after the last cancelled job. An earlier offset would make the queue differ
+    /// from the model, because the queue forgets that a job was cancelled once it has passed the job.
     fn seek(&mut self) {
         let cancelled = self
             .jobs

@@ -22,8 +22,10 @@ pub(super) const MAX_DATA_BYTES: usize = 64 << 10;
 const FIRST_GRANT_BYTES: usize = 512;
 /// Writers wait while this many bytes of frames are unsent.
 const PAUSE_BYTES: usize = 256 << 10;
-/// Maximum size of the unsent frames. Frames without data are queued without waiting, so they pile up if the other side
-/// sends without reading. The connection ends beyond this size.
+/// Maximum size of the unsent frames. The connection ends beyond this size.
+///
+/// `PAUSE_BYTES` alone is not enough, because frames without data, such as pongs, are queued without waiting. They pile
+/// up if the other side keeps sending but does not read.
 const MAX_UNSENT_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +157,8 @@ impl Shared {
         true
     }
 
-    /// Handles a frame. Returns the channel that it opens. Frames of a channel that this side has closed are dropped.
+    /// Handles a received frame. If the frame opens a channel, returns the new channel. Drops frames for a channel that
+    /// this side has closed.
     pub(super) fn receive(
         self: &Arc<Self>,
         kind: Kind,

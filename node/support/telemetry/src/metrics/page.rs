@@ -52,9 +52,10 @@ impl Page {
     }
 }
 
-/// Escapes a label's value. The format has no escape for most control characters, so they become text such as `\u{1b}`. If
-/// the value itself contains `\u{`, that backslash is escaped in the same way, so that two different values never become one
-/// series.
+/// Escapes a label's value. The format has no escape for most control characters, so they become text such as `\u{1b}`.
+///
+/// A value could also contain the literal text `\u{1b}`, and would then look like the escaped character. So a backslash
+/// before `u{` becomes `\u{5c}`. This way, two different values never become one series.
 fn label_value(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {

@@ -223,8 +223,8 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
     };
     let leader = cluster.wait_for_leader();
     slow_disks(5_000);
-    // Start another flush first, so that the delivery waits for two flushes. A single flush takes only as long as the
-    // timeout.
+    // The delivery must time out, but one slow flush takes only as long as the timeout. So start another flush first,
+    // which makes the delivery wait for two flushes.
     let _unanswered = context.publish("orders.eu", "milk".into()).await.unwrap();
     wait_for("the leader flushes", TIMEOUT, || {
         let status = cluster.status(leader)?;

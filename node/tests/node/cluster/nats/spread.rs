@@ -26,8 +26,8 @@ fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
     }
     admins[0].add_stream("S", json!({}));
     admins[0].add_consumer("S", "c", json!({ "deliver_subject": "out" }));
-    // Disconnect the readers one by one. This covers the reader on the delivering node, which either leaves or is the
-    // last reader.
+    // Unsubscribe the readers one by one, and check the remaining readers each time. Whichever node delivers, its own
+    // reader is covered: that reader either leaves while others remain, or is the last one left.
     while !readers.is_empty() {
         for number in 0..20 {
             admins[1].request("S", "", &number.to_string());

@@ -180,8 +180,8 @@ fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
     cluster.set_cut(old, 1);
     assert_eq!(next(&mut heir), (1, 2));
     cluster.set_cut(old, 0);
-    // Join and leave at the old leader, as a barrier: this leave is committed after everything that the old leader had
-    // decided before.
+    // Join the group at the old leader, and leave at once. This leave is committed after everything that the old leader
+    // had decided before. So once the member is gone, all those decisions have been applied.
     drop(wait_for("a member at the old leader", TIMEOUT, || {
         let mut conn = cluster.conn(old);
         conn.try_ask("SUBSCRIBE t --group g")
