@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{cause::*, figures::*, scan::*, steps::*, workers::*};
 use crate::jobs::JobState;
 
-/// The first log format in which nodes keep the records of jobs.
+/// The first log format in which nodes keep the details of each job.
 pub const JOBS_FORMAT: u32 = 5;
 /// The first log format in which the guarantees for child jobs and unique names hold in combination with all other
 /// features.
@@ -67,16 +67,17 @@ pub struct JobOptions {
     pub max_deliveries: Option<u64>,
     pub unique: Option<String>,
     pub on_duplicate: OnDuplicate,
-    /// Limits how far replacements can postpone a unique job: a replacement is due at most this long after the first of
-    /// the replaced jobs was enqueued.
+    /// Limits how far replacements can postpone a unique job. If replacements follow each other, each is due at most
+    /// this long after the original job was enqueued.
     pub max_delay_ms: Option<u64>,
     /// How long the result is kept. The default is the job's header `result-ttl-ms`, or else an hour. With 0, no result is
     /// kept.
     pub keep_result_ms: Option<u64>,
-    /// Whether the job is answered like a plain message, so that a duplicate id fails its whole batch. Cannot be combined
-    /// with `unique`.
+    /// Whether a duplicate id of this job fails its whole batch, as it does for a plain message. The job then also gets
+    /// the answers of a plain message. Cannot be combined with `unique`.
     pub is_sole: bool,
-    /// Whether replacing another user's delayed job is refused, even with the right `manage`. It needs nodes of version 0.4.0.
+    /// If true, the job may replace only this user's own delayed jobs, even if the user has the right `manage`. It
+    /// needs nodes of version 0.4.0.
     pub only_own: bool,
 }
 
@@ -89,14 +90,14 @@ pub struct Enqueued {
     pub id: String,
     /// Whether nothing was stored, because the id or the unique name belongs to another job.
     pub duplicate: bool,
-    /// The number that distinguishes this job from others with the same id. Absent if the cluster has no record of the
-    /// job.
+    /// The number that distinguishes this job from others with the same id. Absent if the cluster keeps no details of
+    /// the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<u64>,
 }
 
-/// A worker has this long to report a job that has died in a crash. The job is offered up to `CRASH_OFFERS` times. Both
-/// values are part of log format 5.
+/// When a job dies in a crash, the cluster offers it to a worker, which has this long to report the death. The job is
+/// offered up to `CRASH_OFFERS` times. Both values are part of log format 5.
 pub const CRASH_CLAIM_MS: u64 = 60_000;
 pub const CRASH_OFFERS: u64 = 3;
 
@@ -108,7 +109,7 @@ pub struct JobRef {
     pub serial: Option<u64>,
 }
 
-/// The state of a job in its record. Unlike [`JobState`], it includes delayed and sleeping jobs.
+/// The state of a job, as its details show it. Unlike [`JobState`], it includes delayed and sleeping jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -262,7 +263,7 @@ pub struct JobRecord {
     /// The content type of the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_type: Option<String>,
-    /// Why a done job lacks its result. If both the result and this field are absent, the handler has returned nothing.
+    /// Why a done job has no result. If both the result and this field are absent, the handler returned nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_missing: Option<String>,
     /// The last error of a job that is not done.
@@ -289,8 +290,8 @@ pub struct JobRecord {
     pub user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enqueued_ms: Option<i64>,
-    /// When a delayed or retrying job is due, or when its wait times out. Absent while the job waits for another job
-    /// with the same unique name.
+    /// When a delayed or retrying job is due, or when a sleeping job's wait times out. Absent while the job waits for
+    /// another job with the same unique name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -300,7 +301,7 @@ pub struct JobRecord {
     /// The wait or join in which the job sleeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleeps_in: Option<JobStep>,
-    /// The steps without their values. A list of jobs lacks this field and the following ones.
+    /// The job's steps without their values. In a list of jobs, this field and all fields after it are left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<JobStep>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -406,7 +407,7 @@ pub struct WorkerTerms {
     pub max_message_bytes: u64,
 }
 
-/// Returns as much of an error as a job's record keeps: its start and its end, with a mark at the cut.
+/// Shortens an error to the size that the cluster keeps for a job. Keeps the start and the end, and marks the cut.
 pub fn kept_error(error: &str) -> String {
     const MARK_BYTES: usize = 64;
     const HALF_BYTES: usize = (MAX_JOB_ERROR_BYTES - MARK_BYTES) / 2;

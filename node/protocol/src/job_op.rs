@@ -16,7 +16,8 @@ use crate::{
 
 /// The hidden topic with the *notes* of all jobs: their results, errors, steps and signals. No client can name it, because of the space.
 pub const NOTES_TOPIC: &str = "job notes";
-/// The headers of notes. A result that was not stored has [`crate::jobs::HEADER_RESULT_ERROR`] instead.
+/// This header and the next one describe a note. If a result was not stored, its note has
+/// [`crate::jobs::HEADER_RESULT_ERROR`] instead.
 pub const HEADER_CONTENT_TYPE: &str = "content-type";
 pub const HEADER_ERROR_KIND: &str = "error-kind";
 /// The header of an error note that names the join whose children have caused the error.
@@ -29,12 +30,13 @@ pub const HEADER_KILL: &str = "kill";
 pub enum JobOp {
     /// The message is a job with these options.
     Enqueue(Terms),
-    /// The message is the result or the error of the answer that precedes it. It is stored only if that answer has taken effect.
+    /// The message is a job's result or error, and follows the worker's answer for that job. It is stored only if that
+    /// answer has taken effect.
     Note {
         queue: Arc<str>,
         receipt: Receipt,
     },
-    /// The record is a join of a queue's group or a pull from it, and this is the worker that makes the request.
+    /// The record joins a queue's group or pulls from it. The value describes the worker that makes the request.
     Worker(Arc<WorkerInfo>),
     /// The record is not a message. It retries or cancels the jobs with these serials.
     Steer {
@@ -58,8 +60,9 @@ impl JobOp {
     }
 }
 
-/// The condition under which a delayed message may be cancelled. A node checks the user's right beforehand, but another
-/// message can take the id before the commit, so the state machine checks this condition again.
+/// The condition under which a delayed message may be cancelled. A node checks the user's right before it writes the
+/// cancellation. But another message can take over the id before the commit, so the state machine checks this condition
+/// again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cancellable {
     /// Only the message that was written at this position of the log may be cancelled.
@@ -86,7 +89,7 @@ pub struct Terms {
     /// The user who enqueues the job. `None` in a cluster without users.
     pub user: Option<Arc<str>>,
     pub may_replace: Replaceable,
-    /// Whether the job has the outcomes of a plain message, so that a duplicate id fails its whole batch.
+    /// Whether a duplicate id of this job fails its whole batch. The job then has the same outcomes as a plain message.
     pub is_sole: bool,
 }
 
@@ -103,11 +106,12 @@ pub enum JobOutcome {
     Delayed {
         serial: u64,
     },
-    /// Nothing was stored, because this job has the same id. `serial` is 0 if the job's record has gone.
+    /// Nothing was stored, because the job with this `serial` has the same id. `serial` is 0 if that job's details are
+    /// deleted.
     Repeated {
         serial: u64,
     },
-    /// Nothing was stored, because this job has the same unique name.
+    /// Nothing was stored, because the job named here has the same unique name.
     Kept {
         serial: u64,
     },
@@ -130,7 +134,8 @@ pub enum JobOutcome {
     StepRefused(StepRefusal),
 }
 
-/// Returns the serial of a job that was stored at `offset` without a delay. Delayed jobs have odd serials.
+/// Returns the serial of a job that was stored at `offset` without a delay: twice the offset. Odd serials are left for
+/// delayed jobs.
 pub fn serial_at(offset: u64) -> u64 {
     offset.wrapping_mul(2)
 }

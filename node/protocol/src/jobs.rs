@@ -14,12 +14,13 @@ use crate::{
 
 /// The name of the consumer group that every queue has.
 pub const QUEUE_GROUP: &str = "workers";
-/// The warning for an operator who moves a queue's position back. An ended job has released its unique name, and the
-/// cluster no longer remembers that name.
+/// The warning for an operator who moves a queue's position back. The jobs that run again have no unique names, because
+/// a job releases its name when it ends, and the cluster then forgets the name.
 pub const REPLAY_WARNING: &str = "ended jobs that a move brings back have no unique names, so they can run beside other jobs of those names";
 /// The results of a topic's jobs are in the topic whose name has this prefix.
 pub const RESULTS_PREFIX: &str = "results.";
-/// The headers of a result. They distinguish it from the result of another group, or of an earlier job with the same id.
+/// This header and the next one name the job that a result belongs to. They distinguish the result from that of another
+/// group, or of an earlier job with the same id.
 pub const HEADER_JOB_GROUP: &str = "job-group";
 pub const HEADER_JOB_OFFSET: &str = "job-offset";
 /// The header of a placeholder record for a result that could not be stored. Its value is the cause.
@@ -31,7 +32,7 @@ pub const MAX_LISTED_JOBS: u64 = 1_000;
 pub const MAX_NAMED_JOBS: usize = 10_000;
 /// Maximum length of [`JobQuery::find`], in bytes.
 pub const MAX_FIND_BYTES: usize = 256;
-/// Maximum number of jobs that can be cancelled before the group's position has reached them.
+/// Maximum number of cancelled jobs that lie ahead of the group's position.
 pub const MAX_CANCELLED_AHEAD: usize = 65_536;
 
 /// The state of a job. Each record that a group selects is in exactly one state.
@@ -116,7 +117,7 @@ impl JobCounts {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobQuery {
-    /// Only the jobs of this lane, as far as their records are stored.
+    /// Only the jobs of this lane. Jobs whose records are deleted are left out.
     pub lane: Option<String>,
     /// `None` stands for all states.
     pub state: Option<JobState>,
@@ -186,8 +187,8 @@ pub struct ListedJob {
     pub attempt: u64,
     /// The last error that a worker has reported.
     pub error: Option<String>,
-    /// The line of the error that names the cause. Present only if the job's record has a better cause than `error`, which
-    /// may be truncated.
+    /// The line of the error that names the cause. `error` may be truncated, so this line comes from the job's details.
+    /// Present only if it names the cause better than `error` does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// When a retrying job is due, in milliseconds since the Unix epoch.
@@ -284,10 +285,11 @@ pub struct Queue {
     /// How many of the jobs that are counted as retrying have not failed, but sleep in a wait or a join.
     #[serde(default)]
     pub sleeping: u64,
-    /// The jobs that were cancelled or replaced while they were delayed, from log format 5 on. `counts` lacks them.
+    /// The number of jobs that were cancelled or replaced while they were delayed, from log format 5 on. They are not
+    /// included in `counts`.
     #[serde(default)]
     pub cancelled_delayed: u64,
-    /// The settings that were changed since the code of a program declared them.
+    /// The settings whose current values differ from those that a program declared in its code.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs: Vec<Difference>,
 }

@@ -28,7 +28,7 @@ pub struct GroupLife {
     pub steps: Vec<LifeStep>,
     /// Steps up to this cluster time may be forgotten, in Unix milliseconds.
     pub forgotten_until_ms: Option<i64>,
-    /// The offset of the earlier message of the same key for which this one waits.
+    /// This message waits for an earlier message with the same key. This is the offset of that earlier message.
     pub waits_for: Option<u64>,
     /// The number of later messages of the same key that wait for this one.
     pub holds_up: u64,
@@ -42,9 +42,11 @@ pub struct LifeStep {
     pub kind: LifeStepKind,
     /// The number of deliveries so far. A redrive resets this count.
     pub attempt: u64,
-    /// For `delivered` the member, or 0 for a pull. For `dead_lettered` and `produced`, the offset of the new record.
+    /// For `delivered`: the number of the member, or 0 for a pull. For `dead_lettered` and `produced`: the offset of
+    /// the new record.
     pub number: u64,
-    /// For `delivered` the worker's address or node, for `nacked` and `rejected` its error, for `produced` the topic.
+    /// For `delivered`: the worker's address or node. For `nacked` and `rejected`: the worker's error. For `produced`:
+    /// the topic.
     pub text: Option<String>,
 }
 

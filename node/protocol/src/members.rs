@@ -24,8 +24,8 @@ pub struct Members {
 pub struct MemberLine {
     #[serde(flatten)]
     pub member: MemberStatus,
-    /// Whether the leader has had recent contact with the member. If there is no leader: whether the answering node is
-    /// connected to the member. `null` if that is unknown, because another node leads.
+    /// Whether the member is reachable. On the leader: whether it has had recent contact with the member. If there is
+    /// no leader: whether the answering node is connected to the member. `null` if another node leads.
     #[serde(default)]
     pub alive: Option<bool>,
     /// The number of log entries that the member does not have yet. `null` if that is unknown.
@@ -91,8 +91,8 @@ pub struct ChangeRequest {
     /// For a new member: accept the node only if this is its client port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// Whether the same request was sent before and its result is unknown. Then it is no error if the member to remove
-    /// is gone.
+    /// Whether this request repeats an earlier one whose result is unknown. If so, the request succeeds even if the
+    /// member to remove is already gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub again: bool,
 }

@@ -62,8 +62,8 @@ impl Pattern {
 
     /// Returns whether this pattern matches every topic that the pattern `other` matches.
     pub fn covers(&self, other: &str) -> bool {
-        // Match `other` as if it were a topic name, so that only a wildcard matches its `*` or `>`. Check `>`
-        // separately, because a `*` is too narrow to cover it.
+        // Match `other` as if it were a topic name. Its `*` and `>` are then matched only by a wildcard of this
+        // pattern. That alone would let `a.*` cover `a.>`, so also require that a final `>` is covered by a `>`.
         let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(REST);
         self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
     }
@@ -118,7 +118,8 @@ fn first_dot(name: &[u8]) -> Option<usize> {
     near.or_else(|| Some(SHORT + memchr::memchr(b'.', name.get(SHORT..)?)?))
 }
 
-/// Returns the length of the equal parts at the start of two texts, with their dots. Returns `None` if the texts are equal.
+/// Returns the length in bytes of the leading parts that two names share, including their dots: 4 for `a.b.c` and
+/// `a.b.d`. Returns `None` if the names are equal.
 fn equal_parts(a: &[u8], b: &[u8]) -> Option<usize> {
     let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
     let mut equal = 8 * words.take_while(|(a, b)| a == b).count();

@@ -75,9 +75,11 @@ pub struct ClockAnswer {
     pub reading_ns: u32,
     pub course: Option<AnnouncedCourse>,
     pub is_synchronised: bool,
-    /// Whether the node is ready to start cluster time from the wall clocks. This needs three things: the node is a
-    /// voter; it sees that a majority of wall clocks agree; and it has no cluster time yet, or its cluster time is
-    /// ahead of these clocks and must be set back.
+    /// Whether the node is ready to start cluster time from the wall clocks. All of these must hold:
+    ///
+    /// - The node is a voter.
+    /// - The node sees that a majority of wall clocks agree.
+    /// - The node has no cluster time yet, or its cluster time is ahead of these clocks and must be set back.
     pub may_found: bool,
     /// The injected error of the node's wall clock in nanoseconds, for display only.
     pub injected_ns: Option<i64>,

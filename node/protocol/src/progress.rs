@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{codec::Compact, jobs::JobCounts, lanes::LaneWait};
 
-/// How long a dismissed warning ([`Harm`]) stays hidden. Warnings about lost and dead jobs stay hidden until there are
-/// new such jobs.
+/// How long a dismissed warning ([`Harm`]) stays hidden. Warnings about lost and dead jobs instead stay hidden until
+/// further jobs are lost or die.
 pub const DISMISSED_MS: u64 = 24 * 3_600_000;
 
 /// A problem of a group that needs an operator's attention. Earlier variants are worse.
@@ -72,8 +72,9 @@ pub struct Progress {
     /// The job counts. `lost` is reset after 24 hours without a loss, and by a dismissal. `done` and `cancelled` are 0.
     pub counts: JobCounts,
     pub parked_keys: u64,
-    /// How many of the retrying jobs only sleep. The next field counts the waiting jobs that wait for the key of a
-    /// sleeping job; that count is an estimate if there are many such keys. Neither kind of job counts as a problem.
+    /// How many of the jobs that count as retrying are really asleep. `behind_sleepers` counts the waiting jobs whose
+    /// key is held by a sleeping job, and is an estimate if there are many such keys. Neither kind of job counts as a
+    /// problem.
     pub sleeping: u64,
     pub behind_sleepers: u64,
     /// Whether jobs with stored steps could start, but the group's workers do not support steps.
@@ -87,18 +88,19 @@ pub struct Progress {
     pub failed_share: f64,
     /// For how long the group has had unfinished jobs without any job getting done or going to sleep.
     pub stalled_ms: u64,
-    /// For how long every attempt has failed, and how many of these attempts have timed out.
+    /// For how long every attempt has failed. `timeouts` says how many of these attempts have timed out.
     pub failing_ms: u64,
     pub timeouts: u64,
     /// The age of the oldest job that is waiting, running or retrying, and does not sleep.
     pub oldest_ms: Option<u64>,
-    /// How long a recent job has waited for its first attempt, and how long recent attempts have taken.
+    /// How long a recent job has waited for its first attempt. `ran_ms` says how long recent attempts have taken.
     pub waited_ms: Option<u64>,
     pub ran_ms: Option<u64>,
-    /// The offset of the job that has been running longest, and for how many milliseconds.
+    /// The offset of the job that has been running longest. `longest_ms` says for how many milliseconds.
     pub longest_job: Option<u64>,
     pub longest_ms: u64,
-    /// Among the oldest jobs, the offset of the job with the most failed attempts, and the number of these attempts.
+    /// Among the oldest jobs, the offset of the job with the most failed attempts. `most_failures` is the number of
+    /// these attempts.
     pub most_failed_job: Option<u64>,
     pub most_failures: u64,
     /// In how many milliseconds the next retrying job is due.

@@ -13,7 +13,7 @@ use crate::{
 /// Maximum number of queues in one [`QueueList`].
 pub const LISTED_QUEUES: usize = 100;
 
-/// The number of jobs in each state. Each job counts once, so `retrying` lacks the sleeping ones.
+/// The number of jobs in each state. Each job counts once, so `retrying` does not include the sleeping jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueCounts {
@@ -131,7 +131,7 @@ pub struct QueueList {
     /// Up to 100 of the matching queues, sorted by their worst problem and then by name. A queue whose name equals the
     /// filter comes first.
     pub queues: Vec<QueueRow>,
-    /// Whether the cluster keeps the records of jobs, which it does from log format 5 on.
+    /// Whether the cluster keeps the details of each job, which it does from log format 5 on.
     pub has_records: bool,
 }
 

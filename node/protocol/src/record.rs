@@ -85,8 +85,9 @@ pub struct Record {
     pub group_op: Option<GroupOp>,
     /// The key, the time to live and other fields. A record that has any of them needs log format 2.
     pub extras: Option<Box<Extras>>,
-    /// The client's connection, if that has a name. This field only decides whether the record is applied. So only
-    /// [`Batch::encode_for`] writes the field, from log format 5 on, and only [`Batch::decode`] reads it.
+    /// The client's connection, if the connection has a name. The field is needed only to refuse the record if that
+    /// connection is revoked. So only [`Batch::encode_for`] writes the field, from log format 5 on, and only
+    /// [`Batch::decode`] reads it.
     pub sender: Option<Sender>,
     pub body: Bytes,
 }
@@ -126,8 +127,8 @@ impl Record {
         PER_MESSAGE + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
     }
 
-    /// Returns the cluster time at which the record arrived, by which the log is roughly sorted. An imported or restored
-    /// message has an earlier publish time.
+    /// Returns the cluster time at which the record arrived in this cluster. The log is roughly sorted by this time.
+    /// For an imported or restored message, it is later than the publish time.
     pub fn arrived_us(&self) -> i64 {
         match (&self.extras().restored, self.extras().imported()) {
             (Some(restored), _) => restored.arrived_us,

@@ -100,8 +100,8 @@ impl Sender {
 pub struct Revocation {
     /// See [`Sender::user`].
     pub user: u16,
-    /// Whether the user may delete records. If so, a full disk accepts the revocation as it would a deletion, because a
-    /// deletion may be waiting for the revocation.
+    /// Whether the user may delete records. If so, the revocation is accepted even on a full disk, as a deletion is.
+    /// The client may have to revoke a connection before it can repeat a deletion.
     pub is_urgent: bool,
     pub names: Vec<ConnectionName>,
 }

@@ -138,7 +138,7 @@ pub struct ScheduleRun {
     pub job_id: Option<String>,
     /// The number that distinguishes the run's job from others with the same id.
     pub serial: Option<u64>,
-    /// The state of the run's job, even after the job's record is deleted. `null` if the topic is not a queue.
+    /// The state of the run's job, even after the job's details are deleted. `null` if the topic is not a queue.
     pub state: Option<JobStatus>,
     /// Why the run was refused.
     pub error: Option<String>,
@@ -287,8 +287,8 @@ pub enum ScheduleAction {
     Set {
         schedule: Arc<Schedule>,
         plan: Plan,
-        /// If the schedule exists, it may currently have this topic instead of the record's topic. The user has the
-        /// rights for both topics.
+        /// The topic that the schedule has now, if the schedule exists. It may differ from the record's topic. The user
+        /// has the rights for both topics.
         old_topic: Option<String>,
     },
     Delete,
@@ -323,7 +323,7 @@ pub enum ScheduleAction {
 /// The next run of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The runs up to this time are over.
+    /// The runs that were due up to this time need not be published any more.
     pub after_ms: i64,
     pub next_ms: i64,
 }

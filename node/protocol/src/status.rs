@@ -140,7 +140,8 @@ pub struct NodeStatus {
     /// After this time without an answer, the node counts a peer as failed, in milliseconds. It depends on `network` in
     /// `cluster.yaml`. `null` until the node has opened its log, and for nodes of older versions.
     pub silence_ms: Option<u64>,
-    /// Whether this leader refuses messages because its own disk is full, or those of too many followers.
+    /// Whether this leader refuses messages because its own disk is full, or because too many followers have full
+    /// disks.
     #[serde(default)]
     pub refuses_records: bool,
     /// The name of the node that this node voted for in `term`.
@@ -167,7 +168,8 @@ pub struct NodeStatus {
     /// membership.
     #[serde(default)]
     pub membership_index: u64,
-    /// While the voters change, the old and the new ones: a commit needs a majority of both. Otherwise absent.
+    /// During a change of the voters: the old set and the new set. A commit then needs a majority of each. Absent at
+    /// other times.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub voter_sets: Vec<Vec<RaftId>>,
     /// Why this node is out of service although it is in a cluster, for example because its log contradicts the logs of a
@@ -387,9 +389,9 @@ pub struct StorageStatus {
     /// The bytes that the scrubber has checked since the process started.
     #[serde(default)]
     pub scrubbed_bytes: u64,
-    /// Set while the node may have lost acknowledged entries at the end of its log. Until a comparison with the other
-    /// members has resolved this, the node helps to elect only leaders that have these entries. The text says which
-    /// members the node waits for.
+    /// Set while the node may have lost acknowledged entries at the end of its log. The node compares its log with
+    /// those of the other members to find out. Until then, it votes only for candidates that have these entries. The
+    /// text says which members the node waits for.
     #[serde(default)]
     pub lost_tail: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

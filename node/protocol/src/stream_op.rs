@@ -132,7 +132,8 @@ pub enum Ack {
 pub struct DeliveryRequest {
     /// The request has no effect unless the consumer has this revision.
     pub revision: u64,
-    /// The consumer can skip to this offset, because the node has found no undelivered message for it below.
+    /// The consumer can skip ahead to this offset. The node has checked that no undelivered message for the consumer
+    /// lies below it.
     pub skip_to: u64,
     pub count: u64,
     /// Identifies the task that waits for the messages.
@@ -172,8 +173,8 @@ pub enum StreamOp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ConsumerOp {
-    /// Creates or updates the consumer. For an update in log format 3, `start` is the offset below which no undelivered
-    /// message matches the old filters.
+    /// Creates or updates the consumer. For an update in log format 3, `start` is an offset: every message below it
+    /// that matches the old filters has been delivered.
     Define {
         definition: ConsumerDefinition,
         start: ConsumerStart,

@@ -77,8 +77,8 @@ impl Decoder {
         }
     }
 
-    /// Returns whether [`Self::detect`] guesses UTF-16 for bytes that may as well be UTF-8 items with NUL between them, as
-    /// `xargs -0` takes them.
+    /// Returns whether [`Self::detect`] guesses UTF-16, although the bytes could also be UTF-8 items that are separated
+    /// by NUL, like the input of `xargs -0`.
     pub fn is_in_doubt(start: &[u8]) -> bool {
         let guess = Self::detect(start);
         // Accept UTF-8 that ends in an incomplete character, because `start` may be cut off there.
@@ -91,8 +91,9 @@ impl Decoder {
         if guess.unit_bytes == 1 || !may_be_items {
             return false;
         }
-        // If UTF-16 text were split at NUL bytes, each item would be one character, and some items would be only white
-        // space.
+        // Trust the guess only if the text is mostly one-byte characters and includes white space. Read as
+        // NUL-separated items, such a text would be a list of single characters, some of them only white space, which
+        // is implausible.
         let (high, (units, _)) = (usize::from(!guess.is_big_endian), start.as_chunks::<2>());
         let mut narrow = units.iter().filter(|unit| unit[high] == 0);
         narrow.clone().count() * 4 < units.len() * 3

@@ -102,8 +102,8 @@ pub enum Upkeep {
     /// Shortens times to live and delays by this many milliseconds. A restore appends this entry to the log from its
     /// backup. Needs format 5.
     Gap(u64),
-    /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
-    /// an index segment.
+    /// Applies the cluster's retention to the topics without settings: deletes their records that were first written to
+    /// this log entry or an earlier one. The entry is the end of an index segment.
     Expire {
         last_index: u64,
     },
@@ -118,8 +118,8 @@ pub enum Upkeep {
     Seal,
     /// Deletes the done jobs that topics keep for `keep_done_ms`, because a disk is nearly full. Needs format 4.
     FreeDone,
-    /// Deletes the log up to this entry, which is the end of an index segment. Later chunks contain all of its live
-    /// records.
+    /// Deletes the log up to this entry, which is the end of an index segment. All live records of the deleted part
+    /// have been copied to later chunks.
     Cut {
         last_index: u64,
     },

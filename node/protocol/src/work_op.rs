@@ -58,7 +58,7 @@ pub enum WorkAction {
         scope: u64,
         letters: Vec<Letter>,
     },
-    /// Creates the topic and the group of a queue as far as they are missing, and changes the named settings.
+    /// Creates a queue's topic and its group if they are missing, and changes the named settings.
     Declare(QueueChanges),
     /// Like `Declare`, for settings that a program declares in its source code.
     DeclareBy(Declarer, QueueChanges),
@@ -126,8 +126,9 @@ pub struct Receipt {
     pub delivery: u64,
 }
 
-/// The reply subject of a NATS delivery has room for the consumer's id only in the nanoseconds of its timestamp. If the
-/// nanoseconds stay below this number, clients that round the timestamp as a float still get the right microsecond.
+/// The reply subject of a NATS delivery has no field for the consumer's id, so the id is stored in the nanoseconds of
+/// the subject's timestamp, modulo this number. The number is small, so that clients that round the timestamp as a
+/// float still get the right microsecond.
 pub const NATS_ID_MODULUS: u64 = 251;
 
 /// A worker's answer to a delivery.
@@ -177,7 +178,8 @@ impl Letter {
 /// The result of a [`WorkOp`]. Only the first four change anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkOutcome {
-    /// The number of pulled, run or cancelled records or of marked dead letters, or the acknowledgement timeout of an extension.
+    /// The change is in effect. The value is the number of records that were pulled, run or cancelled, or of dead
+    /// letters that were marked. For an extension, it is the acknowledgement timeout.
     Done(u64),
     Created,
     /// The number of dead letters that were marked before the group reached its limit of pending records.
@@ -196,7 +198,8 @@ pub enum WorkOutcome {
     TooManyRetrying,
     /// The setting is about lanes, and the group has none.
     NeedsLanes,
-    /// The name has more parts than the group's lanes.
+    /// The lane's name has more dot-separated parts than the group's setting `lanes` allows, so no job can be in that
+    /// lane.
     NoLane,
     /// More than [`crate::lanes::MAX_SPECIAL_LANES`] lanes would have settings of their own.
     TooManyLanes,
@@ -217,7 +220,7 @@ pub enum Expiry {
     Remade,
     #[error("this is no receipt of this group in this cluster")]
     Foreign,
-    /// The job was cancelled. Unless the answer was an extension, it has also freed the job's key.
+    /// The job was cancelled. The answer has freed the job's key anyway, unless the answer was an extension.
     #[error("the job was cancelled")]
     Cancelled,
 }

@@ -1,4 +1,4 @@
-/** The records, names, waits and schedules of jobs. `test_jobs.py` has the same for Python. */
+/** The details, names, waits and schedules of jobs. `test_jobs.py` has the same for Python. */
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -147,7 +147,8 @@ test("a deleted queue comes back whole", async (t) => {
     () => until(async () => (await queue.schedules()).length),
   ]) {
     await run("wiber", ["topics", "delete", "q", "--yes"]);
-    // Wait for the 100 ms for which a producer that uses `PUBLISH` trusts its last check that the queue exists.
+    // A producer that uses `PUBLISH` checks at most every 100 ms that its queue exists. Wait until the next check is
+    // due.
     await sleep(100);
     await use();
     assert.match(await (await fetch(new URL("/api/queues/q", url))).text(), /"retention":"done".*"order":"key"/);

@@ -74,7 +74,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let SubscriptionEvent::Record(id) = ids.next().await else {
             continue;
         };
-        // The released wait by id alone does not end for a dead job.
+        // Skip the jobs that will die. In the released library, a wait by id alone never ends for a dead job.
         if id.text.rsplit('.').next().unwrap_or_default().parse::<u64>()? % 4 != 3 {
             for name in &queues {
                 tokio::spawn(check(

@@ -18,8 +18,8 @@ describe("a worker's process", { skip: isOlder }, () => {
   });
   after(() => cluster.stop());
 
-  // Send no signal here: the launcher of tsx kills a child that takes 30 ms to confirm one. Only `./dev frameworks`
-  // tests that.
+  // This test does not signal the tsx launcher itself, because the launcher kills a child that takes 30 ms to confirm a
+  // signal. Only `./dev frameworks` tests that case.
   test("lets its job end under tsx", async (t) => {
     assert.equal(await stopInJob(new Program(t, ["node_modules/.bin/tsx", "tests/apps/worker.mts"])), 0);
   });

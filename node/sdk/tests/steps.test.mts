@@ -185,7 +185,7 @@ describe("on a cluster", { skip: isOlder, concurrency: 4 }, () => {
       await until(async () => (await first.state()) === "running");
       if (cause === "cancel") await first.cancel();
       const second = await queue.enqueue(null, options);
-      // Wait for a delayed job, which is due only after the time that a handler gets to stop.
+      // Let more time pass than a handler gets to stop, by awaiting a job with a longer delay.
       await (await queue.enqueue(null, { delayMs: 6_000 })).result(PATIENCE_MS);
       isReleased = true;
       assert.equal(await second.result(PATIENCE_MS), true);

@@ -295,7 +295,8 @@ def test_a_tracer_neither_logs_nor_forwards_notes(parent: str, count: int, caplo
     message = task.options(id="a", headers=given).message(value)
     assert repr(run(task, message)) == repr(value)
     assert task.message(value).headers["job-call"][:16] not in str(message.headers)
-    # A released worker gives all headers to its tracer, which drops a long `traceparent`.
+    # A worker of a released version passes all headers to its tracer, which may drop a long `traceparent`. That is
+    # tolerated (`may_drop`), but not after `without_own` has cleaned the headers.
     for headers, may_drop in (message.headers, count > 1), (wiber.tracing.without_own(message.headers), False):
         propagate.inject(forwarded := dict[str, str](), propagate.extract(headers))
         assert forwarded == given or (may_drop and not forwarded)

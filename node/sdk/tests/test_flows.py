@@ -217,7 +217,7 @@ def test_a_handler_keeps_its_unique_name(new_queue: str, cause: str, monkeypatch
         if cause == "cancel":
             first.cancel()
         second = queue.enqueue(0, unique="u", on_duplicate="replace")
-        # Wait for a delayed job, which is due only after the first job's deadline.
+        # Let the first job's deadline pass, by awaiting a job with a longer delay.
         queue.enqueue(0, delay=4).result(PATIENCE)
         release.set()
         assert second.result(PATIENCE) is True

@@ -1,4 +1,6 @@
-"""The records, names, waits and schedules of jobs in the Python library. `jobs.test.mts` has the same for TypeScript."""
+"""The details, names, waits and schedules of jobs in the Python library. `jobs.test.mts` has the same for
+TypeScript.
+"""
 
 import asyncio
 import contextlib
@@ -165,7 +167,8 @@ def test_a_deleted_or_restored_queue_comes_back_whole(cluster: Nodes) -> None:
     with wiber.Worker(first, lambda job: job.enqueue(queue)):
         for add in queue.enqueue, lambda: queue.client.batch([queue.message(id=1)]), lambda: first.enqueue().result(30):
             cluster.ask("TOPIC q --delete")
-            # Wait for the 100 ms for which a producer that uses `PUBLISH` trusts its last check that the queue exists.
+            # A producer that uses `PUBLISH` checks at most every 100 ms that its queue exists. Wait until the next
+            # check is due.
             time.sleep(0.1)
             add()
             assert is_whole()

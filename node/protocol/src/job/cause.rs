@@ -52,8 +52,8 @@ pub fn error_headline(error: &str, kind: Option<&str>) -> String {
     }
 }
 
-/// Returns the error's lines without Python's handled exceptions. For an exception group, returns only the lines of one
-/// member.
+/// Returns the lines of the exception that was finally raised, without the exceptions that Python handled before it.
+/// For an exception group, returns only the lines of one member.
 fn raised(error: &str) -> Vec<&str> {
     let mut lines: Vec<_> = error.trim_end().lines().collect();
     for _ in 0..=MAX_GROUP_DEPTH {
@@ -65,7 +65,8 @@ fn raised(error: &str) -> Vec<&str> {
     lines
 }
 
-/// Returns the first exception of a group, without its margin. If the start of the text is cut off, returns the last one.
+/// Returns the lines of the first exception in a Python exception group, without their `| ` margin. If the start of the
+/// text is cut off, returns the lines of the group's last exception.
 fn first_member<'a>(lines: &[&'a str]) -> Option<Vec<&'a str>> {
     let is_rule =
         |line: &str| line.starts_with("  ") && line.trim_start().starts_with("+---") && line.ends_with('-');
@@ -110,8 +111,8 @@ fn guessed(lines: &[&str]) -> Option<usize> {
     let of_stack = || {
         let frame = lines.iter().rposition(|line| is_stack_frame(line))?;
         let last = lines[..frame].iter().rposition(|line| is_flush(line))?;
-        // The message starts after the end of an earlier stack, or after the `^` under the source line that Node.js
-        // quotes.
+        // Find the first line that can belong to the message. It follows the previous stack frame, or the `^` that
+        // Node.js prints under a quoted source line.
         let ends_other = |line: &&str| is_stack_frame(line) || line.trim_start().starts_with('^');
         let first = lines[..last].iter().rposition(ends_other).map_or(0, |at| at + 1);
         let has_type = |at: &usize| lines[*at].contains(':') && type_of(lines[*at]).is_some();

@@ -14,7 +14,7 @@ pub struct JobScan {
     pub looked: u64,
     /// The time of the last job that this step has looked at. The remaining jobs are not newer.
     pub reached_ms: Option<i64>,
-    /// Only in the first step: the time and the record of the newest job whose id equals the search text.
+    /// The newest job whose id equals the search text: its time and its details. Set only in the first step.
     pub exact: Option<Box<(i64, JobRecord)>>,
     /// The position in the search of each job on the page.
     pub places: Vec<ScanPlace>,

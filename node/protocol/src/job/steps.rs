@@ -69,7 +69,7 @@ pub struct JobStep {
     /// When the step ended. A join ends with its last child, and a wait with its signal or timeout, even if the job
     /// then still waits for a worker.
     pub ended_ms: Option<i64>,
-    /// The step's value or the signal's data, if it is text. A job's record lists its steps without their values.
+    /// The step's value or the signal's data, if it is text. A job's details list its steps without their values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -106,7 +106,8 @@ pub struct ChildCounts {
 
 crate::wire! { crate::codec::Compact: struct ChildCounts { total, open, done, dead, cancelled, lost } }
 
-/// One child of a join. If its record was purged, or the user may not read it, only its position and its state are known.
+/// One child of a join. If the child was purged, or the user may not read it, only its position and its state are
+/// known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -118,7 +119,7 @@ pub struct ChildJob {
     pub id: Option<String>,
     pub serial: Option<u64>,
     pub name: Option<String>,
-    /// This field and the following ones are those of the child's own record.
+    /// This field and the following ones come from the details of the child job.
     pub result: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_base64: Option<String>,
@@ -143,8 +144,8 @@ pub struct ChildPage {
     pub children: Vec<ChildJob>,
     /// If more children may follow, the value of `from` for the next request. A page can be empty and have a `next`.
     pub next: Option<u64>,
-    /// Whether the parent was retried earlier, and that retry applies to this join. If so, a failure that names the
-    /// join runs these children again, and does not make the parent dead.
+    /// Whether an earlier retry of the parent still applies to this join. If so, and the parent fails with an error
+    /// that names this join, the parent does not become dead: the cluster runs the join's failed children again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retry_due: bool,
 }
@@ -185,11 +186,13 @@ pub enum Stepped {
     Stored,
     /// The step already had an outcome, so nothing was stored. The handler continues with the stored outcome.
     Known,
-    /// The job sleeps, and its receipt has expired. The worker must leave the handler without another answer.
+    /// The job is now asleep, and its receipt has expired. The worker must end the handler, and must send no further
+    /// answer for the job.
     Sleeping,
     /// The progress was not stored, because the previous report is less than a second old.
     TooSoon,
-    /// The job must sleep, but keeps its receipt until its handler has ended. Only a request with `--stay` gets this answer.
+    /// The job is about to sleep, but keeps its receipt until its handler has ended. Only a request with `--stay` gets
+    /// this answer.
     Leaving,
 }
 

@@ -28,7 +28,8 @@ pub struct StepOp {
     /// The fingerprints of the first children of a [`Piece`]. They are sent in place of the children that the join has
     /// already stored.
     pub known: Vec<u32>,
-    /// Whether a job that holds a unique name or a key stays with its worker instead of going to sleep. It needs log format 6.
+    /// Whether the job stays with its worker for now instead of going to sleep. This applies only to a job that holds a
+    /// unique name or a key. It needs log format 6.
     pub stays: bool,
 }
 

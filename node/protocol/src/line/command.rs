@@ -143,7 +143,7 @@ pub enum Command<'a> {
     },
     /// Lists the members of the cluster with their addresses.
     Nodes,
-    /// Asks at which log entry the offsets of a topic began. A pattern counts as an unknown topic.
+    /// Asks for the log entry that created a topic, and so began its offsets. A pattern counts as an unknown topic.
     Origin {
         topic: &'a str,
     },
@@ -325,7 +325,8 @@ impl<'a> Command<'a> {
 /// Returns the error for a line that is not UTF-8. `PUBLISH` and `BATCH` get their own kinds of error, because messages
 /// follow these lines.
 fn not_utf8(line: &[u8]) -> CommandError {
-    // `from_utf8_lossy` inserts no white space, so the first word is still the verb.
+    // Read the verb from a lossy conversion. `from_utf8_lossy` inserts no white space, so the first word is still the
+    // verb.
     match next_word(&String::from_utf8_lossy(line)).0 {
         "PUBLISH" => CommandError::Publish(PublishError {
             error: LineError::NOT_UTF8,

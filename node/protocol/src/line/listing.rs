@@ -46,7 +46,8 @@ pub struct GroupLine {
     pub group: String,
     /// The lowest offset that is not acknowledged.
     pub next_offset: u64,
-    /// The number of delivered records at or after `next_offset`, including acknowledged ones unless this is a NATS consumer.
+    /// The number of delivered records at or after `next_offset`. For a group, this includes acknowledged records. For
+    /// a NATS consumer, it does not.
     pub outstanding: u64,
     /// The number of records that are not acknowledged.
     pub lag: u64,

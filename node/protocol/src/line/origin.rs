@@ -2,8 +2,8 @@
 
 use super::{Seconds, parse_seconds, push_fmt};
 
-/// The log entry at which the offsets of a topic began. A reader compares this entry with the one that it saw earlier,
-/// to detect that the offsets began at 1 again.
+/// The log entry at which the offsets of a topic began. If this entry differs from the one that a reader saw earlier,
+/// the topic's offsets have restarted at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OriginLine {
     /// The index of that entry. `None` for an unknown topic.

@@ -45,7 +45,8 @@ pub struct RecordView<'a> {
     pub binary_safe: bool,
 }
 
-/// The receipt, the timeout, the backoff and the marks of a delivered job.
+/// The extra fields of a delivered job: its receipt, its acknowledgement timeout, its backoff, and two flags (last
+/// attempt, may have steps).
 type OfJob<'a> = (&'a dyn fmt::Display, u64, Option<u64>, [bool; 2]);
 
 impl RecordView<'_> {
@@ -111,7 +112,8 @@ impl RecordView<'_> {
         self.write_attempt(how, receipt, times, [false; 2], out);
     }
 
-    /// Like [`Self::write_job`]. The `marks` say whether a failure makes the job dead, and whether it may have steps.
+    /// Like [`Self::write_job`], with two flags in `marks`: whether this is the job's last attempt, and whether the job
+    /// may have stored steps.
     pub fn write_attempt(
         &self,
         how: HandedOut<'_>,
@@ -157,8 +159,8 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
-        // Send the NATS header block only if it has more headers than the record. Ignore the `dead-` headers in this
-        // count, because a dead letter has the header block of its original message.
+        // Send the NATS header block only if it has more headers than the record. Leave the `dead-` headers out of both
+        // counts: a dead letter gains them in its record, but keeps the header block of its original message.
         if let Some(block) = block.filter(|block| {
             let lines = block.split(|byte| *byte == b'\n');
             let in_block = lines.filter(|line| line.contains(&b':') && !line.starts_with(b"dead-"));

@@ -76,7 +76,7 @@ impl WorkReply {
 #[non_exhaustive]
 pub enum WorkRefusal {
     ReceiptExpired,
-    /// A message of a finish is a duplicate. Its id follows.
+    /// One of the messages that were sent with an acknowledgement (a finish) is a duplicate. Its id follows.
     AlreadyStored,
     /// The settings of a group contradict each other.
     BadSettings,
@@ -85,7 +85,7 @@ pub enum WorkRefusal {
     TooManyMarks,
     /// A member of the cluster does not accept the log format that the request needs.
     NeedsUpgrade,
-    /// The job was cancelled. Unless the refused command was an extension, it has still freed the job's key.
+    /// The job was cancelled. The refused command has freed the job's key anyway, unless that command was an extension.
     Cancelled,
     /// The group has too many cancelled jobs that it has not reached yet.
     TooManyCancelled,

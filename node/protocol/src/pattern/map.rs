@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use super::{ANY_PART, Pattern, REST};
 
-/// Patterns that differ only after this many parts are tested one by one.
+/// A lookup hashes only this many leading parts of a name. Patterns that differ only in later parts are tested one by
+/// one.
 const PARTS: usize = 16;
 
 /// One bit for each part that is no wildcard.

@@ -126,7 +126,7 @@ impl Extras {
         (self != *Self::NONE).then(|| Box::new(self))
     }
 
-    /// Returns whether the record can be deleted from the middle of its topic, so that nodes must track it in memory.
+    /// Returns whether the record can be deleted from the middle of its topic. Nodes must track such records in memory.
     pub fn is_tracked(&self) -> bool {
         self.key.is_some() || self.ttl_ms.is_some()
     }
@@ -170,8 +170,8 @@ impl Extras {
         self.stream_message.as_ref()?.imported
     }
 
-    /// Returns whether the record comes from another server or from a backup, so that its time differs from its entry's
-    /// time.
+    /// Returns whether the record comes from another server or from a backup. Such a record keeps its original time,
+    /// which differs from the time of its log entry.
     pub fn is_copy(&self) -> bool {
         self.imported().is_some() || self.restored.is_some()
     }

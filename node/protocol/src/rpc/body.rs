@@ -86,7 +86,8 @@ pub struct VoteRequest {
     pub vote: Vote,
     pub last: Option<LogId>,
     /// True if the old leader asked for this election, or if a majority has lost the leader. Followers then vote at
-    /// once and do not wait for the leader's lease to end. In a pre-vote request, true asks whether the leader is lost.
+    /// once and do not wait for the leader's lease to end. In a pre-vote request, true instead asks the receiver
+    /// whether it has lost the leader.
     pub leadership_transfer: bool,
 }
 
@@ -181,7 +182,8 @@ pub enum PublishOutcome {
     TopicExists,
     /// The topic's setting `deny_delete` forbids the change.
     DeleteDenied,
-    /// The topic cannot restart at offset 1 in the log entry that has its last record. A retry succeeds.
+    /// The topic cannot restart at offset 1 yet, because its last record is in the same log entry as this change. A
+    /// retry succeeds.
     TopicBusy,
     /// The record does not fit into the topic's `max_bytes` or `max_records`. Nothing was stored.
     TopicFull,
@@ -282,8 +284,7 @@ impl MaxFormat {
         }
     }
 
-    /// Returns the newest log format of an older node, derived from its frame version, which is all that such a node
-    /// reports.
+    /// Derives an older node's newest log format from its frame version. Such a node reports only the frame version.
     pub fn of_frames(frames: u32) -> Self {
         let format = match frames {
             super::FORMAT_3_FRAMES.. => 3,
@@ -296,8 +297,8 @@ impl MaxFormat {
         }
     }
 
-    /// Returns the highest frame version from which an older node infers at most this log format. Such nodes derive the
-    /// format from the frame version.
+    /// Returns the highest frame version to announce to an older node. Such a node derives the sender's log format from
+    /// the frame version, so a higher version could make it assume a newer format than this one.
     pub fn frames(self) -> u32 {
         match self.format {
             1 => super::FORMAT_2_FRAMES - 1,
@@ -327,8 +328,8 @@ pub struct LogMark {
     /// The index of the first entry in the hash.
     pub from: u64,
     pub hash: u64,
-    /// The checksum of the entry alone, with which logs with different `from` can be compared. `None` if the entry was
-    /// deleted and only its hash is left.
+    /// The checksum of this entry alone. It allows comparing two logs whose hashes begin at different indexes (`from`).
+    /// `None` if the entry was deleted and only its hash is left.
     pub entry_crc: Option<u32>,
 }
 
@@ -405,8 +406,8 @@ pub enum Request {
         from: u64,
         to: u64,
     },
-    /// A node asks for the receiver's snapshot at the start of its log (the cut), from the byte `offset` on, because
-    /// the node's own snapshot is damaged.
+    /// A node whose own snapshot is damaged asks for the receiver's copy, from the byte `offset` on. This is the
+    /// snapshot at the start of the receiver's log (the cut).
     Cut {
         offset: u64,
     },

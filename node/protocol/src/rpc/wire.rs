@@ -152,9 +152,9 @@ impl Request {
     }
 }
 
-/// Versions before log format 4 read only up to `network`, and infer the log format from the first field, the frame
-/// version. So a node that is pinned to an older format lowers that field, and appends the frame version that it really
-/// reads. Fields of later versions are ignored.
+/// Versions before log format 4 read only up to `network`, and infer the sender's log format from the first field, the
+/// frame version. So a node that is pinned to an older log format writes a lower frame version into that field. Its
+/// real frame version follows after `network`. Fields of later versions are ignored.
 impl Wire<Fixed> for Hello {
     fn put(&self, out: &mut BytesMut) {
         out.put_u32_le(self.frames.min(self.max_format.frames()));

@@ -40,8 +40,8 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// `String` of up to so many bytes; a length and the bytes.
     Text(usize),
-    /// `Option<String>`, a pattern of keys. In a change, `None` is written as [`ALL_KEYS`]. The value is encoded like a
-    /// text.
+    /// `Option<String>`, a pattern of keys; encoded like a text. In a change, the value `None` is written as
+    /// [`ALL_KEYS`].
     Keys,
     /// [`Share`]; its thousandths as a varint.
     Share,

@@ -88,7 +88,7 @@ macro_rules! settings {
             }
         }
 
-        /// Panics if a value has the wrong type, like the method `with` of the struct of all settings.
+        /// Panics if a value has the wrong type, as `with` does above.
         impl From<&Values> for $changes {
             fn from(values: &Values) -> Self {
                 let mut changes = Self::default();
@@ -130,8 +130,10 @@ macro_rules! settings {
 
 pub(super) use settings;
 
-/// Returns the newest log format of a table, but at least `newest`. Compilation fails unless each row after the first
-/// `older` ones has its position as its tag, and has a `since`.
+/// Returns the newest log format that any row of a table needs, or `newest` if that is higher.
+///
+/// Also checks the rows after the first `older` ones: each must have its position as its tag, and must have a `since`.
+/// Otherwise compilation fails.
 pub(super) const fn newest_format(fields: &[Field], older: usize, mut newest: u32) -> u32 {
     let mut at = older;
     while at < fields.len() {

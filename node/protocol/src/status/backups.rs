@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ClusterId;
 
-/// The age of the newest backup of each kind, in milliseconds. `null` if none was reported to the node. If the cluster has had
-/// such a backup and has none now, the age is 100 years, which exceeds every limit.
+/// The age of the newest backup of each kind, in milliseconds. `null` if none was reported to the node. If the cluster
+/// once had a backup of a kind and has none now, the age is reported as 100 years, so that it exceeds every limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackupAges {
@@ -32,7 +32,7 @@ pub enum BackupEvent {
     Stored {
         time_us: i64,
     },
-    /// A continuous backup has the log up to `index`, and will ask for the later entries. If the event has no time,
+    /// A continuous backup has the log up to `index`, and will ask for the later entries. If `time_us` is `None`,
     /// nothing can be restored from that backup yet.
     Follows {
         index: Option<u64>,

@@ -102,8 +102,10 @@ impl MemberList {
         }
     }
 
-    /// Returns whether a running node asks to take the place of the member with its name. A node of the first release,
-    /// which does not report the members, never does that. Neither does a node of another cluster, which has a leader.
+    /// Returns whether a running node asks to replace the member that has the same name.
+    ///
+    /// Two kinds of nodes never ask, and are ruled out: a node of the first release, recognised by its empty list of
+    /// members, and a node of another cluster, recognised by having a leader.
     pub fn asks_to_join(&self, status: &NodeStatus) -> bool {
         self.standing(status) == Standing::NotMember
             && self.has_name(&status.id)

@@ -58,7 +58,8 @@ pub enum Trouble {
     CutOff,
     /// The node lacks so many entries that a commit would wait noticeably for it.
     Behind,
-    /// The node stores messages, but may refuse its vote unless all voters are present.
+    /// The node may have lost the end of its log. It stores messages, but may refuse its vote unless all voters are
+    /// present.
     TailInDoubt,
     /// The node needs another node's copy of some entries, so it cannot replace the leader.
     Damaged,
@@ -323,8 +324,8 @@ impl Quorum {
         helps(leader) && self.voter_sets.iter().all(has_majority)
     }
 
-    /// Returns whether the voter `at` can win an election. Nodes that may have lost the end of their log vote normally
-    /// once all voters answer.
+    /// Returns whether the voter `at` can win an election. A node that may have lost the end of its log counts as a
+    /// vote only if all voters answer.
     fn can_win(&self, at: usize, failed: &[usize]) -> bool {
         const NO_VOTE: &[Trouble] = &[
             Trouble::Repairing,

@@ -5,8 +5,9 @@ use crate::codec::Compact;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     pub life: Life,
-    /// The cluster time at which a schedule is due, in microseconds since the Unix epoch. If `fulfils` is set, this is the
-    /// next due time of the fulfilled schedule. Otherwise the message is a schedule itself.
+    /// The cluster time at which a schedule is due, in microseconds since the Unix epoch. Without `fulfils`, this
+    /// message is itself the schedule. With `fulfils`, this message is a run of a schedule, and this is the time of
+    /// that schedule's next run.
     pub due_us: Option<i64>,
     /// The subject of a schedule that is deleted when this message is stored.
     pub ends_schedule: Option<String>,
@@ -16,14 +17,14 @@ pub struct Timing {
 /// How a record expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Life {
-    /// By the rules of its topic.
+    /// The record expires by the rules of its topic.
     #[default]
     Plain,
     /// When the record's time to live ends, older records of its key are not deleted with it.
     Alone,
     /// Like `Alone`, and no delete marker is published when the record expires.
     Marker,
-    /// Never, not even by `max_age`.
+    /// The record never expires, not even by `max_age`.
     Lasting,
 }
 

@@ -68,8 +68,9 @@ class Caller:
         self.home = worker.queue.client._identity
 
     def fresh_context(self, job: Job, is_async: bool = False) -> Context:
-        """Returns the context of an attempt. As usual in Python, a thread begins with no context variables, and a
-        task with a copy of those of the code that started it.
+        """Returns the context in which an attempt runs. It follows Python's usual rules: a plain handler (a thread)
+        begins with no context variables, and an `async` handler (a task) with a copy of the starting code's
+        variables.
         """
         context = self._context.copy() if is_async else Context()
         context.run(CURRENT.set, job)

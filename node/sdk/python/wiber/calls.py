@@ -26,7 +26,9 @@ def dump(task: str, codec: Codec, arguments: dict[str, Any], keywords: list[str]
 
 
 def load(task: str, codec: Codec, data: Any, header: str | None) -> tuple[dict[str, Any], list[str] | None]:
-    """Returns the arguments by name, and the keywords if they are known."""
+    """Decodes a job's data. Returns the arguments by name, and which of them were passed as keywords, if that is
+    known.
+    """
     notes = unpacked(header) if header else None
     arguments = notes.run(codec.load, data) if notes else codec.load(data)
     for name, value in arguments.items():

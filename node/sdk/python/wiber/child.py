@@ -105,8 +105,8 @@ async def _attempt(caller: Caller, job: Job, writer: asyncio.StreamWriter) -> No
         if job._passage and isinstance(job._passage.exit, Sleeping):
             ended = Ended(error=Sleeping())
         elif ended.error is not None:
-            # Leave the report of a stopped job to the parent, which kills a child that takes too long after the stop
-            # signal.
+            # If the job was stopped, do not report its error here, but leave that to the parent. The parent kills a
+            # child that takes too long after the stop signal, which could interrupt the report.
             ended = Ended(error=job.stopped or await report(caller, job, ended))
         if job._finish:
             job._finish.messages = list(map(_portable, job._finish.messages))

@@ -62,11 +62,12 @@ class Child(Generic[T_co]):
         return cast(T_co, rebuild(value, self._fields.get("result_type")) if rebuild else value)
 
     def _for_parent(self) -> JobFields:
-        """Returns the child's fields for the parent's error. The first line of the child's error is shown as the
-        cause.
+        """Returns the child's fields for the error that its parent raises. That error shows the first line of the
+        child's error as the cause, so `error` is reduced to the line that names the cause.
         """
         if self.state == "dead":
-            # Use a general text if the node is too old to name the cause.
+            # `lines` is the fallback for a node that is too old to report `error_cause`. Without an error, use a
+            # general text.
             lines = (self.error or "it has crashed, or was retried or purged").strip().split("\n")
             named = [text for text in lines if text.split(":")[0].rpartition(".")[2] == self.error_kind]
             return {**self._fields, "error": self._fields.get("error_cause") or (named or lines)[-1]}
@@ -88,9 +89,11 @@ class Children(Generic[T_co]):
         self._read, self._awaited_in = read, awaited_in
 
     def results(self) -> list[T_co]:
-        """Returns all results. Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing` if a child has none.
+        """Returns all results. Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing` if a child has
+        none.
 
-        A parent that lets this error pass is dead at once, and its retry also runs that child again.
+        If the parent's handler does not catch this error, the parent is dead at once. Retrying the parent also
+        runs that child again.
         """
         return [child._outcome(self._awaited_in) for child in self]
 

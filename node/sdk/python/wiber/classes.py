@@ -148,7 +148,9 @@ _of_subclass = functools.lru_cache(maxsize=1024)(of_pydantic)
 
 
 def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[str]) -> Codec:
-    """Returns the codec of a dataclass or a `NamedTuple`. Its constructor does not take the `later` fields."""
+    """Returns the codec of a dataclass or a `NamedTuple`. The fields in `later` are no parameters of its
+    constructor, and are assigned after the construction.
+    """
     is_tuple, source = issubclass(kind, tuple), getattr(kind.__init__, "__code__", None)
     may_convert = not is_tuple and (
         hasattr(kind, "__post_init__")
@@ -170,7 +172,9 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
         return assign(kind(**values), rest)
 
     def trial(values: dict[str, Any]) -> tuple[Any, bool]:
-        """Returns a new object, or `None` if the constructor refuses, and whether it has kept these values."""
+        """Calls the constructor with copies of `values`. Returns the new object, or `None` if the constructor
+        raises, and whether the object's fields still equal `values`.
+        """
         try:
             value = construct({name: of if type(of) in SCALARS else copy.deepcopy(of) for name, of in values.items()})
         except Exception:  # noqa: BLE001 - `load` calls the constructor again if its error counts.
@@ -183,8 +187,8 @@ def of_fields(kind: Any, fields: Codec, names: Sequence[str], later: Sequence[st
         again, has_kept = trial(values) if may_convert else (None, True)
         if not has_kept:
             note("built", True, of_whole=True)
-            # Record the derived attributes, because the constructor would compute them from values that it has
-            # converted twice.
+            # The constructor changes its arguments, so the worker's call would convert them a second time and derive
+            # other attributes from them. Send the original derived attributes as a note.
             derived = {
                 name: of
                 for name, of in getattr(value, "__dict__", {}).items()

@@ -115,7 +115,8 @@ class Client:
     async def abatch(self, messages: Iterable[Message]) -> list[Published]:
         """Stores up to 1,000 messages or jobs, of any topics: all or none.
 
-        A duplicate refuses the batch, except that a job with `unique`, `priority` or `max_deliveries` is only left out.
+        A duplicate makes the cluster refuse the whole batch. The exception is a duplicate job with `unique`,
+        `priority` or `max_deliveries`: it is left out, and the others are stored.
         """
         return await self._store(list(messages))
 
@@ -139,7 +140,8 @@ class Client:
     async def aread(
         self, topic: str, *, start: int | None = None, before: int | None = None, limit: int = 100
     ) -> list[Record]:
-        """Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early.
+        """Returns up to `limit` records from the offset `start` on, or else the newest. A page of large records may
+        have fewer.
 
         To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
         """
@@ -188,8 +190,9 @@ class Client:
     ) -> Subscription:
         """Follows a topic or a pattern, through failovers. With `table`, begins with the value of each key.
 
-        To go on where another run has stopped, `start` at the last record's `offset` + 1; in a pattern, its
-        `logical_time` + 1. With `deletions`, a pattern also raises `Skipped` for a purge or a topic's own limits.
+        To continue where another run has stopped, pass the last record's `offset` + 1 as `start`. For a pattern,
+        pass its `logical_time` + 1. With `deletions`, a pattern also raises `Skipped` if a purge or a topic's
+        own limits delete unread records.
         """
         if key is None:
             warn_of_results(topic)

@@ -82,12 +82,12 @@ class Cluster:
 
     @property
     def is_stranded(self) -> bool:
-        """Whether the client has long reached only a different cluster, to which it is not allowed to switch."""
+        """Whether, for a long time, only a different cluster has answered, and the client may not switch to it."""
         return self._stranded is not None and self._stranded[1] - self._stranded[0] >= _STRANDED_SECONDS
 
     async def has_records(self, asks_again: bool = False) -> bool:
-        """Returns whether the cluster keeps the records of jobs. Unless `asks_again` is set, `False` may come from
-        a cache and be some seconds old.
+        """Returns whether the cluster keeps the details of each job. Unless `asks_again` is set, `False` may come
+        from a cache and be some seconds old.
         """
         link = await self.retry(self._shared_link)
         try:
@@ -115,14 +115,16 @@ class Cluster:
     ) -> Answer:
         """Sends commands that are safe to repeat. First declares the queues that they need.
 
-        If the commands make `changes`, an attempt without an answer may still take effect. Only the refusals in
-        `final` rule that out. `reads` says that the commands change nothing, although their verb can. With
-        `cluster`, the commands go only to the cluster with that id. If the commands are given as a function, it
-        is called with the id of the cluster that gets them.
+        If the commands are given as a function, it is called with the id of the cluster that gets them.
 
-        `stores` says that the commands add jobs to the needed queues, so a deleted queue is declared again.
-        `older` returns the request for a cluster before log format 5. If there is no such form, the request
-        fails on that cluster. A node's failure with the text `fails_at` raises `Unavailable` at once.
+        - `changes`: the commands change something, so an attempt without an answer may still take effect.
+        - `final`: the refusals that prove that such an unanswered attempt has had no effect.
+        - `reads`: the commands change nothing, although other commands with their verb do.
+        - `cluster`: the commands go only to the cluster with this id.
+        - `stores`: the commands add jobs to the needed queues, so a deleted queue is declared again.
+        - `older`: returns the request for a cluster before log format 5. If there is no such form, the request
+          fails on that cluster.
+        - `fails_at`: a node's failure with this text raises `Unavailable` at once.
         """
         is_open, may_declare_again = False, stores
         is_read = reads or (isinstance(commands, bytes) and commands.startswith(_READS))
@@ -204,8 +206,8 @@ class Cluster:
                 try:
                     await via.ask_if_known(f"REVOKE {' '.join(names)}\n".encode())
                 except NodeFailed as failure:
-                    # Raise a new, plain failure, because the caller's change has not been sent yet and cannot take
-                    # effect.
+                    # Raise a new failure without `may_be_done`. Only the `REVOKE` was sent, so the caller's own change
+                    # cannot take effect.
                     raise NodeFailed(str(failure)) from None
                 self._lost.difference_update(names)
 
@@ -253,7 +255,7 @@ class Cluster:
             raise NodeFailed(str(failure)) from None
         except Refused as error:
             self.avoid(address)
-            # This raises `Denied` if no node accepts this client.
+            # Ask all nodes. If none of them accepts this client, this call raises `Denied`.
             await self._count_votes()
             raise NodeFailed(f"{address}: {error}") from None
         if leader:
@@ -361,8 +363,9 @@ class Cluster:
             denials = [error for error in errors if isinstance(error, Denied)]
             raise denials[0] if denials else NodeFailed("; ".join(sorted(map(str, errors))))
         if self.id:
-            # Count only the last known members here. The addresses of former members never answer, and must not prevent
-            # the switch to a restored cluster.
+            # Also switch if a majority of the last known members leads to one new cluster. The vote above counts all
+            # addresses, including those of former members, which never answer and could prevent the switch to a
+            # restored cluster.
             moved = [vote for vote in votes if vote.address in self._members]
             if len({vote.cluster for vote in votes}) == 1 and 2 * len(moved) > len(self._members):
                 self._change_to(moved[0])

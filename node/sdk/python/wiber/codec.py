@@ -1,7 +1,8 @@
 """What all codecs share: their errors, their notes, and the check that a value arrives as it was sent.
 
-JSON lacks some facts, such as the unset fields of a model. Other languages read that JSON, and a join recognizes its
-children by it, so those facts travel beside it as notes. Older readers ignore them.
+JSON cannot express some facts about a value, such as which fields of a model are unset. These facts cannot be
+added to the JSON, because other languages read it, and a join recognizes its children by it. So they travel
+beside the JSON, as *notes*. Older readers ignore them.
 """
 
 from __future__ import annotations
@@ -48,7 +49,9 @@ class Codec(NamedTuple):
 
 
 def _in_runs(notes: dict[str, Any]) -> dict[str, Any]:
-    """Lets neighbouring items with the same note share an entry, so that a long list fits."""
+    """Run-length encodes the notes: consecutive list items with the same note share one entry. That keeps the notes
+    of a long list small.
+    """
     found, runs = dict[str, Any](), dict[Any, list[Any]]()
     for key, fact in notes.items():
         if not (item := max(_POSITION.finditer(key), key=lambda of: int(of[0]), default=None)):
@@ -62,7 +65,9 @@ def _in_runs(notes: dict[str, Any]) -> dict[str, Any]:
 
 
 class Notes:
-    """The notes of one value. A key is the kind of its note. For a part, a path and a colon precede it."""
+    """The notes of one value, in a `dict`. Each key is the kind of a note. For a note about a part of the value,
+    the key is `<path>:<kind>`.
+    """
 
     path = ""
     #: Whether the value may arrive changed in spite of its notes.
@@ -221,7 +226,9 @@ def changes(sent: Any, read: Any, path: str = "", above: tuple[int, ...] = ()) -
 
 
 def change_of(sent: Any, read: Any) -> str | None:
-    """Describes one change. A changed value is preferred to a change in which fields are unset, which it can cause."""
+    """Describes one difference between `sent` and `read`. Prefers a changed value to a change in which fields are
+    unset, because the latter can be a mere consequence of the former.
+    """
     found = min(changes(sent, read), key=lambda change: change[2] == ALL_SET, default=None)
     # Leave out list positions, so that the same warning is not repeated for each item.
     place = ".".join(of for of in found[0].split("/")[1:] if not of.isdigit()) if found else ""

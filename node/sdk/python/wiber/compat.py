@@ -95,7 +95,7 @@ async def look(cluster: Cluster, job: JobRef) -> JobFields:
 
 
 async def poll(cluster: Cluster, job: JobRef, is_ahead: bool, timeout: float | None) -> JobFields | None:
-    """Returns the record of the job when it has ended, or `None` when the cluster has switched to format 5."""
+    """Returns the job's details when the job has ended, or `None` when the cluster has switched to format 5."""
     began, turns = threads.now(), _turns.setdefault(cluster, asyncio.Semaphore(4))
     known = "no node has answered yet"
 
@@ -103,7 +103,8 @@ async def poll(cluster: Cluster, job: JobRef, is_ahead: bool, timeout: float | N
         nonlocal known
         listed = await look(cluster, job)
         known = progress_of(listed)
-        # A job that is deleted while it runs can still be finished.
+        # Also keep waiting for a lost job that still has a worker. It was deleted while it ran, and its worker can
+        # still finish it.
         if listed.get("state") in _OPEN or (listed.get("state") == "lost" and listed["worker"]):
             return None
         found = await _with_result(cluster, job, listed)

@@ -74,7 +74,7 @@ class Connection:
         #: The turn of the call that revokes the lost connections for all calls that wait here.
         self.revocation_turn = asyncio.Lock()
         self.members: list[str] = []
-        #: Whether the cluster keeps the records of jobs, as it does from log format 5 on. `ask_format` sets it.
+        #: Whether the cluster keeps the details of each job, as it does from log format 5 on. `ask_format` sets it.
         self.has_records = False
         #: Takes the lines of a subscription or a membership. Nothing is read while it waits.
         self.on_push: Callable[[str], Awaitable[None]] | None = None
@@ -243,7 +243,8 @@ class Connection:
         if text.startswith("RECORD "):
             return answer.records.append(Record(json.loads(text[7:])))
         answer.lines.append(text)
-        # After a refused line that begins a batch, the node ends the connection.
+        # Expect no further lines if the node has refused the first line of a batch, because it then ends the
+        # connection.
         if len(answer.lines) == count or (len(answer.lines) == 1 and re.match("ERR usage: (BATCH|DONE)", text)):
             self._waiting.popleft()
             if not answered.done():

@@ -28,8 +28,8 @@ def moment() -> tuple[float, float]:
 
 
 def age_of(earlier: tuple[float, float]) -> float:
-    """Returns the seconds since a `moment`. It also uses the wall clock, the only one that runs while the machine
-    is suspended.
+    """Returns the seconds since a `moment`. Takes the larger of the monotonic and the wall-clock time, because only
+    the wall clock runs while the machine is suspended.
     """
     return max(threads.now() - earlier[0], _date() - earlier[1])
 

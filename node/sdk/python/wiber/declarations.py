@@ -30,7 +30,9 @@ def _queue_of(declaration: bytes) -> str:
 
 
 def by(declaration: bytes, who: Literal["use", "declare", "reader"]) -> bytes:
-    """Says who declares. `use`, the default, applies what has changed in the code, and a `reader` changes nothing."""
+    """Adds `--by` to a declaration. With `use`, the default, the cluster applies the settings that have changed in
+    the code. With `declare`, it applies all settings, and with `reader` none.
+    """
     return b"%b --by %b\n" % (declaration.rstrip(), who.encode())
 
 
@@ -106,7 +108,7 @@ class Declarations:
                 await self._send(declaration)
             declared.checked = threads.now()
         except Denied as error:
-            # Only warn, because the queue may still exist: the list of queues also leaves out a queue to which the user
-            # may only publish.
+            # Only warn, because the queue may still exist. `QUEUES` does not list a queue to which this user may only
+            # publish.
             log.warning("the queue %s was deleted or changed, and cannot be declared: %s", queue, error)
             declared.checked = math.inf

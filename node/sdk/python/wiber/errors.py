@@ -145,10 +145,14 @@ def of_other_version(text: str) -> InvalidData:
 
 
 class TooLarge(Refused, Reject):
-    """This call would overfill a finish or a step, and has added nothing. Uncaught, it makes the job dead at once."""
+    """This call would exceed the limits of the commit that ends the job or stores the step, and has added nothing.
+    If the error is not caught, the job is dead at once.
+    """
 
     _is_final = True
 
 
 class Sleeping(BaseException):
-    """Leaves a handler whose job sleeps in a wait or a join. It is no failure, so let it pass."""
+    """Ends a handler's run when its job goes to sleep in a wait or a join. It is not a failure, so do not swallow
+    it.
+    """

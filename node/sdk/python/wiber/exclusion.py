@@ -24,7 +24,8 @@ async def excludes_others(cluster: Cluster, job: Record) -> bool:
         if not await cluster.has_records():
             return False
         record = await _record_of(cluster, job)
-        # Assume a unique name if the job has no data, because the record of a purged job does not show its name.
+        # A job without data was purged, and its details no longer show a unique name. To be safe, assume that it has
+        # one.
         return bool(record.get("unique")) or record.get("base64", record.get("text")) is None
     except WiberError as error:
         log.debug("cannot find out whether other jobs wait for the job %s: %s", job.id, error)

@@ -128,7 +128,9 @@ async def _report_death(caller: Caller, job: Job, error: BaseException, context:
 
 
 async def report_crashes(cluster: Cluster, caller: Caller, keep: Callable[[asyncio.Task[None]], None]) -> None:
-    """Reports the jobs of the worker's queue that have died without an answer. A stop waits for the tasks in `keep`."""
+    """Reports the jobs of the worker's queue that have died without an answer. Each report's task is passed to
+    `keep`, so that a stopping worker waits for it.
+    """
     queue = caller.worker.queue.name
 
     async def report_one(crash: dict[str, Any]) -> None:

@@ -17,7 +17,9 @@ ON_REFUSAL: ContextVar[Callable[[], None]] = ContextVar("wiber.on_refusal", defa
 
 
 def validating(make: Callable[P, T]) -> Callable[P, T]:
-    """Marks the errors of a function that makes a message or encodes a step's value. They keep their classes."""
+    """Decorates a function that makes a message or encodes a step's value. Its validation errors get a mark that
+    says that the input is invalid. The errors keep their classes.
+    """
 
     @functools.wraps(make)
     def marking(*args: P.args, **kwargs: P.kwargs) -> T:

@@ -1,4 +1,4 @@
-"""A job as its producer sees it: its record, its result, its retry and its cancellation."""
+"""A job as its producer sees it: its details, its result, its retry and its cancellation."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def aget(self) -> JobRecord | None:
-        """Returns the job's record, or `None` if the cluster does not know the job or has deleted it."""
+        """Returns the job's details, or `None` if the cluster does not know the job or has deleted it."""
         job = await self._ask("")
         return record_of(job) if job else None
 
@@ -70,7 +70,7 @@ class JobHandle(Generic[T_co]):
     async def astate(self) -> State | None:
         """Returns the job's state, or `None` if the cluster does not know the job or has deleted it.
 
-        A sleeping job counts as "retrying" here. The record from `get` says "sleeping".
+        A sleeping job counts as "retrying" here. The details from `get` say "sleeping".
         """
         cluster = self._client._cluster
         job = await (self._ask("") if await cluster.has_records() else compat.look(cluster, self._job))
@@ -79,14 +79,16 @@ class JobHandle(Generic[T_co]):
     state = blocking(astate)
 
     async def aresult(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
-        """Waits for the job's end, and returns the value of its handler. With `ahead`, it need not be stored yet.
+        """Waits for the job's end, and returns the value of its handler. With `ahead`, the job need not be stored
+        yet.
 
         Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
         """
         return self._rebuild(*await self._result(timeout, ahead))
 
     def result(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
-        """Waits for the job's end, and returns the value of its handler. With `ahead`, it need not be stored yet.
+        """Waits for the job's end, and returns the value of its handler. With `ahead`, the job need not be stored
+        yet.
 
         Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
         """
@@ -135,8 +137,8 @@ class JobHandle(Generic[T_co]):
         try:
             steered = await self._ask(" --cancel")
         except Denied as error:
-            # Fall back to the older commands, with which the rights `publish` and `subscribe` are enough to cancel a
-            # plain delayed message.
+            # The user may not cancel jobs. Try the older commands, which can cancel a plain delayed message with only
+            # the rights `publish` and `subscribe`.
             try:
                 return await compat.cancel(self._client._cluster, copy.copy(self._job))
             except Denied:
@@ -146,9 +148,11 @@ class JobHandle(Generic[T_co]):
     cancel = blocking(acancel)
 
     async def asignal(self, name: str, data: Any = None) -> None:
-        """Ends the job's `wait` of this name, which need not have begun. `data` is JSON, a dataclass or a model.
+        """Sends a signal that ends the job's `wait` of this name. The wait need not have begun yet. `data` is JSON,
+        a dataclass or a model.
 
-        Raises `Refused` if the job is unknown or has ended, the wait has timed out, or the name came with other data.
+        Raises `Refused` if the job is unknown or has ended, if the wait has timed out, or if this signal was
+        already sent with other data.
         """
         kind, body = dump_by_class("the data of a signal", data)
         if len(body) > _MAX_SIGNAL_BYTES:

@@ -121,9 +121,11 @@ class Job(Record):
     def wait(self, name: str, timeout: Seconds | None = None, *, returns: object = None) -> Any: ...
 
     def wait(self, name: str, timeout: Seconds | None = None, *, returns: object = None) -> Any:
-        """Sleeps until `JobHandle.signal` sends this name. The handler is left, and later runs again from its top.
+        """Sleeps until `JobHandle.signal` sends this name. This run of the handler ends, and the handler later runs
+        again from its first line.
 
-        Returns the signal's data as the type `returns`, `True` for a signal without data, and `None` after the timeout.
+        Returns the signal's data as the type `returns`, `True` for a signal without data, and `None` after the
+        timeout.
         """
         return Wait(self._passing(), name, timeout, returns).run()
 
@@ -224,8 +226,8 @@ class Job(Record):
             self._notify()
 
     def _verdict(self, error: BaseException) -> BaseException:
-        """Returns the error that counts for the attempt. If the handler was stopped, only exceeding `max_run`
-        counts as its own failure.
+        """Returns the error with which the attempt ends. If the handler was stopped for exceeding `max_run`, the
+        attempt fails. After any other stop, the job is normally given back without losing an attempt.
         """
         if not self.stopped:
             return error

@@ -125,9 +125,11 @@ class Journal:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _write_staying(self, write: Write) -> str:
-        """Writes a wait or a join, but keeps a job with a unique name or a key from sleeping yet.
+        """Writes a wait or a join with `--stay`: a job with a unique name or a key then goes to sleep only after
+        its handler has ended.
 
-        Otherwise a cancellation would free the name and the key while the handler's `finally` blocks still run.
+        If it slept at once, a cancellation would free the name and the key while the handler's `finally` blocks
+        still run.
         """
         if self._cluster not in _KNOW_STAY:
             if await self._ask(lambda _: b"FORMAT\n") < _STAY_FORMAT:

@@ -57,8 +57,8 @@ class Lease:
         self._shift, self._cluster, self._stopping = shift, shift.cluster, shift.stopping
         self.job, self._name, task = job, job._title, shift.worker._task_of(job)
         self.max_run = task.max_run if task and task.max_run else shift.worker.max_run
-        # Enforce the task's limit here if the job lacks it, as a job from a schedule or another program does. The
-        # cluster would apply the queue's limit.
+        # A job from a schedule or another program does not carry its task's limit of attempts, so the cluster would
+        # apply the queue's limit. Enforce the task's limit here in that case.
         limit = task.max_deliveries if task and "job-max-deliveries" not in job.headers else None
         self._rejects = bool(limit and job.attempt >= limit)
         if self._rejects:
@@ -121,8 +121,8 @@ class Lease:
         self._shift.forget(self)
 
     async def _fall_asleep(self, journal: Journal) -> None:
-        """Ends a delivery that was kept open after its wait or join began. If the wait or join is over by now, the
-        job runs again.
+        """Puts the job to sleep after its handler has ended, if the wait or join was written with `--stay`. If the
+        wait or join is over by now, gives the job back so that it runs again.
         """
         try:
             await journal.sleep()
@@ -145,8 +145,8 @@ class Lease:
                 self._deadline = threads.spawn(self._limit(*self._running))
 
     async def _may_start(self) -> bool:
-        """Returns whether the job may start. Asks the cluster if the job was delayed, in transit or waiting for a
-        free slot, for so long that another worker may have it.
+        """Returns whether the job may start. If the job has spent so long in transit or waiting for a free slot
+        that another worker may have it, first asks the cluster.
         """
         job, patience = self.job, STALL_SECONDS
         while not (self._stopping.is_set() or job.stopped):
@@ -155,8 +155,8 @@ class Lease:
                 return True
             try:
                 await self._cluster.ask(line("EXTEND", job.topic, GROUP, receipt=receipt))
-                # Check the age again, because the process can also freeze before it reads this answer. Double the
-                # allowed age, so that a slow cluster does not prevent the start.
+                # The loop checks the age again, because the process can also freeze before it reads this answer. Double
+                # the allowed age each time, so that a slow cluster does not prevent the start for ever.
                 self._confirmed, patience = asked, 2 * patience
             except WiberError as error:
                 log.debug("cannot extend %s before its start: %s", self._name, error)
@@ -167,8 +167,8 @@ class Lease:
         return False
 
     async def _work(self) -> Ended:
-        """Runs the handler. Returns an error if the job must be given back. The node waits `max_run` for the job's
-        answer.
+        """Runs the handler. Returns an error if the job must be given back. The caller must answer in any case,
+        because the node keeps an unanswered job assigned for `max_run`.
         """
         try:
             async with self._shift.places:
@@ -225,8 +225,8 @@ class Lease:
             await running.ended
         elif running.awaits_loop:
             job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
-            # Do not fail the worker if the program's own loop is only blocked: the program could not react to that, and
-            # the loop may recover.
+            # Fail the worker, unless the program's own loop is still running and only blocked. A blocked program could
+            # not react to the failure, and its loop may recover.
             if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
                 shift.fail(str(job.stopped))
         elif not isinstance(job.stopped, WorkerStopped):
@@ -257,8 +257,8 @@ class Lease:
                         job._stop(JobCancelled("the job was cancelled"))
                         await self._kill_if_asked()
                         continue
-                    # Only remember that the receipt has expired. The next pause gives a redelivery of the job time to
-                    # arrive.
+                    # Remember that the receipt has expired, but do not stop the handler yet. During the next pause, the
+                    # job may be redelivered to this worker with a new receipt.
                     expired = receipt if refusals.ends_delivery(error, job.topic) else None
 
     async def _kill_if_asked(self) -> None:

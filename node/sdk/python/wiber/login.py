@@ -43,20 +43,22 @@ async def _answer(streams: Streams, question: bytes) -> bytes:
 async def open_plain(connect: Callable[[str], Awaitable[Streams]], host: str, login: bytes) -> tuple[Streams, bytes]:
     """Connects without TLS. Returns the connection, and the login to send on it, which may be empty.
 
-    Off loopback, the node must first answer that it has users and no TLS. Each question ends its connection.
+    Unless the node is on loopback, it is probed first: the password is sent only if the node has users and no
+    TLS. Each probe uses a connection of its own.
     """
     streams = await connect(host)
     peer = (streams[1].get_extra_info("peername") or [""])[0]
     if peer and ipaddress.ip_address(peer.removeprefix("::ffff:")).is_loopback:
         return streams, login
-    # The name may lead to another machine the next time, so the further connections go to `peer`.
+    # Make all further connections to the IP address `peer`, because the host name may resolve to another machine next
+    # time.
     answer = await _answer(streams, b"NODES\n")
     is_needed = answer.startswith(b"ERR unauthorized: this node requires a user")
     if answer.startswith(b"ERR unauthorized") and not is_needed:
         raise Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA")
     if not is_needed:
-        # The node accepts this machine without a login. Still check whether to log in, because that limits the client
-        # to its user's rights.
+        # The node accepts this machine without a login. Find out whether a login is possible anyway, because it
+        # restricts the client to its user's rights. This probe sends the user's name without the password.
         answer = await _answer(await connect(peer), b" ".join(login.split()[:2]) + b"\n")
         if answer.startswith(b"ERR unknown"):
             raise Denied("unauthorized: this node has no users")

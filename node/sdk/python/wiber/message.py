@@ -38,7 +38,9 @@ _producers: dict[int, tuple[str, itertools.count[int]]] = {}
 
 
 def new_id() -> str:
-    """Returns an id of the form that the cluster never stores twice. A forked child is another producer."""
+    """Returns a new id, in the form that the cluster never stores twice. A forked child counts as a new producer,
+    and so gets other ids.
+    """
     if os.getpid() not in _producers:
         _producers.clear()
         _producers[os.getpid()] = os.urandom(8).hex(), itertools.count(1)
@@ -163,8 +165,8 @@ class JobOptions(Options, total=False):
 
 
 class Call(NamedTuple):
-    """The call of a task that is becoming a job. It is passed in a context variable, to bypass overridden methods,
-    which may copy the data.
+    """The call of a task that is being turned into a job. It travels in a context variable and not with the data,
+    because a subclass's overridden methods may copy the data on its way.
     """
 
     task: str
@@ -190,7 +192,7 @@ def notes_of(job: Message | Record) -> str | None:
     try:
         text = _masked(base64.urlsafe_b64decode(own), job.headers.get(JOB_NAME), job.body)
     except ValueError:
-        # The header was copied from another job, and cut.
+        # The header is invalid, so it was copied from another job and truncated. Ignore it.
         return None
     return base64.urlsafe_b64encode(text[len(_MARK) :]).decode().rstrip("=") if text.startswith(_MARK) else None
 
@@ -324,8 +326,8 @@ class Message:
 
 @validating
 def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data: Any, options: JobOptions) -> Message:
-    """Returns the message of a job. Its headers are the same in each log format, so that a retry after a switch of
-    the format is still a duplicate.
+    """Returns the message of a job. Its headers are the same in each log format. So if the format switches between
+    an attempt and its retry, the cluster still recognises the retry as a duplicate.
     """
     refuse_others(options, JobOptions.__optional_keys__, "a job")
     rest: dict[str, Any] = {name: value for name, value in options.items() if name in Options.__optional_keys__}
@@ -339,8 +341,8 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
         if call.notes and rest.get("id") is None:
             headers[JOB_CALL] = call.notes
         elif call.notes:
-            # With a given id, put the notes into the trace header. Only trace headers may differ between duplicates,
-            # and a duplicate can come from a producer that writes other notes, or none.
+            # The caller has chosen the id, so another producer may send a duplicate with other notes, or none. Put the
+            # notes into the trace header, because only trace headers may differ between duplicates.
             text = _MARK + base64.urlsafe_b64decode(f"{call.notes}==")
             own = base64.urlsafe_b64encode(_masked(text, name, encoded(data, f"the data for {queue}")[1])).decode()
             headers["traceparent"] = tracing.with_own((tracing.headers() | headers).get("traceparent", ""), own)

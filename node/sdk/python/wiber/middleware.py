@@ -30,7 +30,8 @@ class NewJob:
 class Middleware:
     """Override any of the methods, and pass an object to `wiber.use`.
 
-    The work happens at the `yield`, which raises its error. A method can also return a context manager.
+    The enqueue or the attempt runs at the method's `yield`, and its error is raised there. A method can also
+    return a context manager.
     """
 
     def enqueue(self, job: NewJob) -> Iterator[None]:

@@ -159,8 +159,8 @@ class Passage:
             return await self.ask(wanted)
 
     async def write(self, write: Write) -> Any:
-        """Writes a step. Returns its stored document, unless the caller already has the value or lists further
-        children.
+        """Writes a step, a wait or a piece of a join, and returns its stored document. Returns no document if the
+        caller already has the step's value, or if further pieces of the join follow.
         """
         progress = None if self._reported == self._stored else self._reported
         try:
@@ -186,8 +186,8 @@ class Passage:
         async def decide() -> Any:
             try:
                 self.check()
-                # Fail if a concurrent step has failed. Sleeping would hide the error, and might wait for something that
-                # the step should have started.
+                # Raise instead of sleeping if a concurrent step has failed. Sleeping would hide that error, and the job
+                # might wait for something that the failed step should have started.
                 if self.failure and self.failure is not earlier_failure:
                     raise RuntimeError(f"a step beside the {write.kind} {write.name!r} has failed") from self.failure
                 if write.may_sleep:

@@ -124,8 +124,8 @@ class _Child:
     async def kill_job(self) -> None:
         """Kills the child that runs a job.
 
-        After a timeout, a child with a blocked interpreter has not sent its stack. It first gets a signal, at
-        which it writes a stack dump and ends.
+        If the job has timed out and the child has not sent its stack, the child's interpreter is blocked. The
+        child then first gets a signal that makes it write a stack dump and exit.
         """
         if self.work and isinstance(self.work[0].stopped, TimedOut) and not self.work[0]._stack:
             self.process.send_signal(signal.SIGVTALRM)

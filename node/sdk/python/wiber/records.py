@@ -1,4 +1,4 @@
-"""The records of jobs, and the filters that select them."""
+"""The details of jobs, and the filters that select them."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from .errors import JobCancelled, JobFailed, JobLost, ResultMissing
 from .message import decoded, escaped, label, refuse_others, word
 
 State = Literal["delayed", "waiting", "running", "retrying", "dead", "done", "cancelled", "lost"]
-#: The state in a job's record. `State` counts a sleeping job as retrying.
+#: The state in a job's details. `State` counts a sleeping job as retrying.
 Status = Literal[State, "sleeping"]
-#: A job's record in the line protocol. It is empty for an unknown job.
+#: A job's details in the line protocol. They are empty for an unknown job.
 JobFields = dict[str, Any]
 
 
@@ -152,7 +152,8 @@ class JobRef:
 
     def words(self, cluster: str, before_id: str = "") -> str:
         """Returns the words that name the job in a command for this cluster."""
-        # A handle from before log format 5 has only an offset. A node takes twice the offset as a serial.
+        # A handle from before log format 5 has only an offset. Compute its serial: for a job without a delay, that is
+        # twice the offset.
         serial = self.serial or (self.offset and 2 * self.offset)
         return f"{self.queue} {before_id}{self.id}" + (
             f" --serial {serial}" if serial and cluster == self.cluster else ""

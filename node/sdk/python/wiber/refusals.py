@@ -38,8 +38,8 @@ def is_hopeless(error: WiberError) -> bool:
 
 
 def repeats_id(parent: Record, children: Sequence[Message]) -> bool:
-    """Returns whether a child has the same id as another child or as its parent. That is final, because each run
-    must list the same children.
+    """Returns whether a child has the same id as another child or as its parent. A retry cannot fix that, because
+    each run must list the same children.
     """
     ids = [(parent.topic, parent.id), *((child.topic, child.id) for child in children if child.id)]
     return len(set(ids)) < len(ids)
@@ -63,7 +63,7 @@ def _place(messages: list[Message], error: Refused) -> int | None:
     def can_be_meant(message: Message) -> bool:
         if error.code == "id_conflict":
             return str(error).startswith(f"id_conflict {message.id}: ")
-        # The refused message cannot be a job, because the cluster skips a duplicate job by itself.
+        # Only a plain message can be the refused one. The cluster skips a duplicate job, and does not refuse it.
         return not message.declaration
 
     places = [at for at, message in enumerate(messages) if message.id and can_be_meant(message)]
@@ -73,7 +73,7 @@ def _place(messages: list[Message], error: Refused) -> int | None:
 def ends_delivery(error: WiberError, queue: str) -> bool:
     """Returns whether the error means that the worker no longer has its job.
 
-    A missing group counts only for the job's own `queue`, because the queue of a further job can be missing,
-    too.
+    A missing group means that only if it is the group of the job's own `queue`. The missing queue could also be
+    that of a job that the handler enqueues.
     """
     return isinstance(error, Refused) and str(error).startswith(("receipt_expired", "cancelled", f"no_group {queue} "))

@@ -33,7 +33,8 @@ def capture_logged(error: BaseException, extra: dict[str, Any]) -> None:
 def suppressed() -> Iterator[None]:
     """Drops all spans, whatever the program's sampler says, by giving them an unsampled parent. Errors are still sent."""
     traces = sys.modules.get("sentry_sdk.traces")
-    # Versions of Sentry without these classes need nothing, because they do not trace a query that has no parent span.
+    # If this version of Sentry has neither class, nothing needs suppressing: such versions do not trace a query that
+    # has no parent span.
     parent = getattr(traces, "NoOpStreamedSpan", None) or getattr(traces, "NoOpSpan", None)
     if parent and (new_scope := getattr(sys.modules["sentry_sdk"], "new_scope", None)):
         with new_scope() as scope, parent(scope=scope):

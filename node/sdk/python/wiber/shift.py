@@ -53,8 +53,8 @@ class Shift:
             self.crons[self.name] = {"cron": worker.cron, "zone": worker.zone}
         self.stopping, self._is_overdue = asyncio.Event(), asyncio.Event()
         self._error: WiberError | None = None
-        # Limit the concurrency here too, because after a lost connection the new node does not count the jobs that
-        # still run.
+        # Limit the concurrency in the worker, too. After a lost connection, the worker joins again, and the new
+        # membership does not count the jobs that are still running.
         self.places = asyncio.Semaphore(worker.concurrency)
         self.running: set[Lease] = set()
         self._stuck: set[Lease] = set()
@@ -95,7 +95,7 @@ class Shift:
             self.stop(self.worker.grace)
 
     def limits_of(self, job: Job) -> Limits:
-        # Before log format 5, the result is one of the finish's messages.
+        # Before log format 5, a job's result is stored as one more message of its finish, so leave room for it.
         has_result = self.cluster.is_older and RESULT_TTL in job.headers
         return Limits(MAX_BATCH - 1, self._limits.message_bytes) if has_result else self._limits
 
@@ -135,8 +135,8 @@ class Shift:
             return {}
 
     async def outwait(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
-        """Waits for a handler that cannot be stopped, if the next job with its key or unique name would otherwise
-        run concurrently.
+        """Waits for a handler that cannot be stopped. Does so only if answering its job could start another job
+        with the same key or unique name, which would then run concurrently.
         """
         if not await excludes_others(self.cluster, lease.job):
             return

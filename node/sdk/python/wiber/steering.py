@@ -36,7 +36,9 @@ class Steering:
 
     @property
     def _as_reader(self) -> bytes:
-        """The declaration that changes no setting. After a first use, there is nothing left to declare."""
+        """The declaration for requests that only read, which changes no setting. If the full declaration was
+        already sent, returns that one, so that nothing is sent again.
+        """
         is_declared = self.client._cluster.declarations.has(self._declaration)
         return self._declaration if is_declared else by(self._declaration, "reader")
 

@@ -63,7 +63,9 @@ def dump_by_class(what: str, value: Any) -> Encoded:
     """Encodes a value by its own class. For values whose type only the reader specifies."""
 
     def convert(way: int, model: Any, given: Any) -> Any:
-        """Dumps or loads by the classes in `model`."""
+        """Dumps (`way` 0) or loads (`way` 1) `given`. Each part gets the codec for the class of the same part in
+        `model`.
+        """
         if isinstance(model, _PLAIN):
             return given
         if isinstance(model, dict):

@@ -49,8 +49,8 @@ def listing(job: Job) -> Join | None:
 
 
 def note_stray(passage: Passage, message: Message) -> None:
-    """Remembers a message of the finish that may really belong to a running step or join, in order to warn if it
-    gets lost.
+    """Remembers a message that is added to the job's finish while a step or join is running. The message may have
+    been meant for that step or join, so the library warns if it gets lost.
     """
     steps = [step._name for step in passage.running.copy() if isinstance(step, Step) and step.is_open]
     for name in *steps, *passage.listing.copy():
@@ -58,7 +58,9 @@ def note_stray(passage: Passage, message: Message) -> None:
 
 
 def _warn_of_dropped(job: Job, batch: Batch, title: str) -> None:
-    """Warns that a failed step or join drops its messages. They may belong to other jobs that share a callback."""
+    """Warns that a failed step or join drops its messages. If several jobs share a callback, some of these messages
+    may have been added for other jobs.
+    """
     if topics := ", ".join(sorted({message.topic for message in batch.messages})):
         text = "%s drops the messages to %s that were added in the context of %s, which has failed"
         logging.getLogger("wiber").warning(text, job._title, topics, title)
@@ -134,7 +136,8 @@ class Step:
             except BaseException as error:
                 if not is_nested and isinstance(error, Exception):
                     passage.failure = error
-                # Do not warn if the step may be stored, which happens when it is cancelled during its commit.
+                # Warn of dropped messages only if the step is certainly not stored. A step that is cancelled during its
+                # commit may still be stored.
                 if self._began and not self._may_be_stored():
                     _warn_of_dropped(self.job, self._batch, self.title)
                     if not (is_nested or isinstance(error, Defer)):
@@ -203,8 +206,8 @@ class _Sleeper:
         return blocking(self._passage.write_alone)(write, self._failure)
 
     async def _awrite(self, write: Write) -> Any:
-        # Check on the handler's own loop. From any other loop, the gap between two steps of another task would look
-        # like their end.
+        # Call `holds_up` on the handler's own loop. Another loop could look just between two steps of a concurrent
+        # task, and wrongly conclude that no step is left.
         while write.may_sleep and self._passage.holds_up(self._name):
             await on_loop(self._passage.wait_for_others)(self._name)
         return await on_loop(self._passage.write_alone)(write, self._failure)
@@ -213,7 +216,8 @@ class _Sleeper:
 class Wait(_Sleeper):
     def __init__(self, passage: Passage, name: str, timeout: Seconds | None, returns: Any) -> None:
         super().__init__(passage, "wait", name)
-        # Treat a negative timeout as 0. A timeout computed from a date is negative in the run that wakes at that date.
+        # Treat a negative timeout as 0. A handler may compute the timeout from a date, and that date is past when the
+        # job wakes and the handler runs again.
         if isinstance(timeout, timedelta):
             timeout = timeout.total_seconds()
         if isinstance(timeout, int | float) and timeout < 0:

@@ -30,8 +30,8 @@ def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
         _, outcome, _, offset, *_ = f"{text} 0".split()
         return Stored(sent_id, outcome == "duplicate" and not is_own_id, int(offset) or None)
     job = json.loads(text.removeprefix("OK enqueued "))
-    # A duplicate of an id that this call has generated is only its own retry, so it is not reported. For a job without
-    # a delay, the serial is twice the offset.
+    # If this call generated the id, a duplicate can only come from its own retry, so do not report it as a duplicate.
+    # An even serial belongs to a job without a delay, and is twice its offset.
     duplicate, serial = job["duplicate"] and not (is_own_id and job["id"] == sent_id), job.get("serial")
     return Stored(job["id"], duplicate, serial // 2 if serial and serial % 2 == 0 else None, serial)
 

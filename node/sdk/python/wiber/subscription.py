@@ -185,7 +185,9 @@ class Subscription:
         self._seen_index = max(self._seen_index, self._created)
 
     async def _enter_new_cluster(self, now: float) -> None:
-        """Goes on with the restored records that are unread, or else with the first one of the new cluster."""
+        """Sets the position after a switch to another cluster. If that cluster was restored, goes on with its
+        unread records. Otherwise, starts at its first record.
+        """
         since, earlier = f"{self._seen_time + 1e-6:.6f}", self._next
         if now <= self._seen_time or self._options["table"] or earlier is None:
             self._next, self._first = None, {"start": True}

@@ -255,8 +255,8 @@ class TaskDecorator(Protocol):
 
 
 def add_task(tasks: dict[str, Task[..., Any]], task: Task[..., Any]) -> None:
-    """Adds a task, and refuses a second function of the same name. Functions from one factory differ only in their
-    closures, and count as different functions.
+    """Adds a task, and refuses a second function under the same task name. Two functions that one factory has made
+    count as different functions, although only their closures differ.
     """
     other = tasks.get(task.name, task)
     if other._origin != task._origin or ("<" in task._origin[1] and other.function is not task.function):

@@ -93,8 +93,9 @@ def this_process() -> _Process:
 
 def _loop_for_handlers() -> asyncio.AbstractEventLoop:
     new = asyncio.new_event_loop()
-    # Import late, because the import creates a lock and must come after gevent's patch. The import fails once the exit
-    # has begun, as `to_thread` does.
+    # Import `ThreadPoolExecutor` only now, because the import creates a lock, which must happen after gevent's patch.
+    # Once the interpreter is exiting, the import raises `RuntimeError`. Ignore that, because `to_thread` would fail
+    # then anyway.
     with contextlib.suppress(RuntimeError):
         from concurrent.futures import ThreadPoolExecutor
 
@@ -133,7 +134,8 @@ def _serve(loop: asyncio.AbstractEventLoop, name: str) -> None:
         try:
             loop.run_forever()
         except (SystemExit, KeyboardInterrupt) as error:
-            # Re-raise on the library's own loop: under gevent, a signal's exception can arrive in any greenlet.
+            # On the library's own loop, these exceptions come from a signal, which gevent can deliver to any greenlet.
+            # Re-raise them there. On the handlers' loop, only log them.
             if name != HANDLERS:
                 raise
             logging.getLogger("wiber").warning("a handler's task or callback has raised %r; the worker goes on", error)
@@ -148,7 +150,9 @@ def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
 
 
 def shared(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """Starts a task for several waiters, all of which may be gone before it fails."""
+    """Starts a task that several callers await. If it fails after all of them have gone, asyncio logs no
+    unretrieved exception.
+    """
     task = spawn(work)
     task.add_done_callback(lambda _: task.cancelled() or task.exception())
     return task
@@ -177,9 +181,10 @@ def in_thread(work: Callable[[], None]) -> None:
 
 @functools.cache
 def give_up_pools_at_exit() -> None:
-    """Python's exit joins each thread of a `ThreadPoolExecutor`, such as that of `asyncio.to_thread`.
+    """Limits how long Python's exit waits for pool threads that handlers have started.
 
-    This bounds the wait for the daemons among them, which are those that handlers have started.
+    Python's exit joins each thread of a `ThreadPoolExecutor`, such as that of `asyncio.to_thread`. The limit
+    applies only to daemon threads, because the pool threads that handlers start are daemons.
     """
 
     def join(thread: threading.Thread, until: float, timeout: float | None = None) -> None:
@@ -192,8 +197,8 @@ def give_up_pools_at_exit() -> None:
             if thread.daemon:
                 thread.join = functools.partial(join, thread, now() + _POOL_EXIT_SECONDS)
 
-    # Register after the import, because exit functions run in reverse order. If the exit has begun, the pools are
-    # joined already.
+    # Register after the import. Exit functions run in reverse order, so `bound_joins` then runs before the pools join
+    # their threads. `RuntimeError` means that the exit has begun and the pools are joined already.
     with contextlib.suppress(RuntimeError):
         from concurrent.futures import thread as pools
 

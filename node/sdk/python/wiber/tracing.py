@@ -25,7 +25,9 @@ def _is_installed() -> bool:
 
 
 def headers() -> dict[str, str]:
-    """Returns the headers of the current span. The cluster lets only these two differ in a repeated message."""
+    """Returns the `traceparent` and `tracestate` headers of the current span. Other headers are left out, because
+    only these two may differ between a message and its duplicate.
+    """
     found: dict[str, str] = {}
     if _is_installed():
         from opentelemetry import propagate

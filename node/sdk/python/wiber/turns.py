@@ -118,8 +118,8 @@ class Turns:
         """Returns the limit of a queue that joins after a rest."""
         is_alone = not (self._resting or any(of.held for of in self._open))
         if is_alone and self._is_brisk and not _has_rate(settings):
-            # Give a lone, busy queue its full concurrency. Its children never become free all at once, so it would
-            # otherwise need to rejoin for each job.
+            # If this busy queue is the only active one, give it its full concurrency. The child processes never become
+            # free all at once, so a limit of only the free children would make the queue rejoin for each job.
             return concurrency
         return max(min(self._free(), _places(concurrency, running)), 1)
 
@@ -162,7 +162,8 @@ class Turns:
                 rested.give_back()
         is_awaited = any(of.wanted > 0 for of in self._resting)
         if free <= 0 and is_awaited:
-            # Rest the queues whose turn is over. Otherwise each answer would bring the next job of the same queue.
+            # Rest the queues whose turn is over. Otherwise the cluster would follow each answer with the next job of
+            # the same queue, and the resting queues would never get a child.
             self._rest(lambda of: bool(of.held) and of.since < turn_ago)
         elif now >= self._next_turn:
             # Do not count a child whose job is being answered as spare, because it gets the next job of the same

@@ -20,10 +20,10 @@ def _name_of(hint: Any) -> str:
 
 
 def as_member(hint: Any, codec: Codec) -> Codec:
-    """Wraps a member's codec so that it refuses a value that was sent as another member of the union.
+    """Wraps the codec of one member of a union, so that it refuses a value that was sent as another member.
 
-    This version of the program may lack that other member. A class that was only renamed can still read its
-    values.
+    The check matters if this version of the program lacks that other member. The note lists the member types
+    that the producer knew, so a class that was only renamed is not in that list, and can still read its values.
     """
     name = _name_of(hint)
 
@@ -67,8 +67,8 @@ def union(codecs: list[tuple[Any, Codec]]) -> Codec:
         notes.adopt()
         doubt(":type" in notes.found)
         [first, *_], read = notes.run(choose, sent)
-        # A reader that ignores notes gets the first matching member. Allow that only if the two differ just as a value
-        # and its own text do.
+        # A reader that ignores notes decodes the JSON as the first member that fits. If that member is not one that
+        # fits `value`, refuse the value, unless one of the two is simply the other's `str()`.
         is_own_text = str in (type(value), type(read[first])) and str(value) == str(read[first])
         if first not in found and not is_own_text:
             raise Misfit(f"would arrive as {first}, which comes first in its union and looks the same in JSON")

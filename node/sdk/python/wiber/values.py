@@ -76,7 +76,8 @@ def _dump_float(value: Any) -> float:
 
 
 def _dump_timedelta(value: Any) -> Any:
-    # Check a long duration for changes, because from about 270 years on, a float cannot hold the microseconds.
+    # Mark a very long duration as doubtful, so that it is checked for changes. From about 270 years on, a float cannot
+    # hold the microseconds.
     doubt(type(expect(value, timedelta)) is not timedelta or abs(value.days) > 50_000)
     return value.total_seconds()
 
@@ -129,7 +130,8 @@ def _collection(kind: type, build: type, item: Codec) -> Codec:
         else:
             doubt(given is not build)
         if isinstance(items, set | frozenset):
-            # The order of a set differs between processes, but a repeated job or child must have the same bytes.
+            # Sort a set's items. Their order differs between processes, but a repeated job or child must have the same
+            # bytes.
             items = Notes().run(
                 lambda of: sorted(of, key=lambda one: json.dumps(part("<item>", item.dump, one))), items
             )

@@ -57,7 +57,7 @@ class Waits:
         self._problem, self._looks = "no node has answered yet", 0
 
     async def ended(self, job: JobRef, is_ahead: bool, timeout: float | None) -> JobFields:
-        """Returns the record of the job when it has ended."""
+        """Returns the job's details when the job has ended."""
         if len(self._pending) >= _MAX_WAITS:
             self._overflow = self._overflow or Waits(self._cluster)
             return await self._overflow.ended(job, is_ahead, timeout)

@@ -14,7 +14,7 @@ interface ChildFacts {
   /** Its place in the list of the join, from 0. */
   position: number;
   state: JobStatus;
-  /** `null` if the child's record was purged or may not be read, like `id`. */
+  /** `null` if the child was purged or the user may not read it, like `id`. */
   queue: string | null;
   id: string | null;
   name: string | null;
@@ -32,12 +32,15 @@ export interface Child<Result = unknown> extends ChildFacts {
 /** @internal A child in the line protocol. */
 export type ChildFields = ChildFacts & JobFields & { error_cause?: string };
 
-/** Returns a child's fields for the parent's error, whose first line is shown as the cause. */
+/**
+ * Returns a child's fields for the error that its parent throws. That error shows the first line of the child's
+ * error as the cause, so `error` is reduced to the line that names the cause.
+ */
 function forParent(child: ChildFields): JobFields {
   const advice = "from log format 6 on, a retry of the parent runs this child again";
   if (child.result_missing) return { ...child, result_missing: `${child.result_missing}; ${advice}` };
   if (child.state !== "dead") return child;
-  // Use a general text if the node is too old to name the cause.
+  // `lines` is the fallback for a node that is too old to report `error_cause`. Without an error, use a general text.
   const lines = (child.error || "it has crashed, or was retried or purged").trim().split("\n");
   const named = lines.filter((text) => text.split(":")[0]?.split(".").at(-1) === child.error_kind);
   return { ...child, error: child.error_cause || (named.at(-1) ?? lines.at(-1)) };
@@ -81,8 +84,9 @@ export class Children<Result = unknown> implements ChildCounts {
   }
 
   /**
-   * Returns all results. For the first child without one, throws `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`.
-   * A parent that lets this error pass is dead at once, and its retry also runs that child again.
+   * Returns all results. For the first child without one, throws `JobFailed`, `JobCancelled`, `JobLost` or
+   * `ResultMissing`. If the parent's handler does not catch this error, the parent is dead at once. Retrying the
+   * parent also runs that child again.
    */
   async results(): Promise<Result[]> {
     const results: Result[] = [];

@@ -80,8 +80,9 @@ export class Client {
   }
 
   /**
-   * Stores up to 1,000 messages or jobs, of any topics: all or none. A duplicate refuses the batch, except that a job with
-   * `unique`, `priority` or `maxDeliveries` is only left out.
+   * Stores up to 1,000 messages or jobs, of any topics: all or none. A duplicate makes the cluster refuse the whole
+   * batch. The exception is a duplicate job with `unique`, `priority` or `maxDeliveries`: it is left out, and the
+   * others are stored.
    */
   async batch(messages: Message[]): Promise<Published[]> {
     if (messages.length === 0) return [];
@@ -94,8 +95,8 @@ export class Client {
   }
 
   /**
-   * Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early.
-   * To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
+   * Returns up to `limit` records from the offset `start` on, or else the newest. A page of large records may have
+   * fewer. To page backwards, pass the `offset` of a page's first record as `before`, until a page is empty.
    */
   async read<Data = unknown>(
     topic: string,

@@ -24,8 +24,8 @@ const REFRESH_MS = 5_000;
 /** A worker ends after its login has been denied for this long. A shorter denial can be part of a password change. */
 export const DENIED_MS = 30_000;
 /**
- * A worker ends after only a different cluster has answered for this long. Until then, a restored cluster may be
- * starting.
+ * A worker ends if, for this long, only a different cluster has answered. It waits so long because the nodes of a
+ * restored cluster may still be starting.
  */
 const STRANDED_MS = 300_000;
 /** The interval at which a producer that sends jobs by `PUBLISH` checks that its queue still exists. */
@@ -66,7 +66,7 @@ export interface Asking {
   needs?: (string | undefined)[];
   /** Whether the commands add jobs to the queues in `needs`. A deleted queue is then declared again. */
   stores?: boolean;
-  /** The commands change nothing, although their verb can. */
+  /** The commands change nothing, although other commands with their verb do. */
   reads?: boolean;
   /** A node's failure with this text throws `Unavailable` at once. */
   failsAt?: string;
@@ -97,8 +97,8 @@ export class Cluster {
   #hasMajority = false;
   #members: string[] = [];
   /**
-   * The first and the last time at which only a different cluster has answered, since the client's own cluster last
-   * did.
+   * The start and the latest moment of the period in which only a different cluster has answered. Cleared when the
+   * client's own cluster answers.
    */
   #strandedMs: [number, number] | undefined;
   readonly #connections = new Set<Connection>();
@@ -128,7 +128,7 @@ export class Cluster {
     return this.#link?.hasRecords === false;
   }
 
-  /** Whether the client has long reached only a different cluster, to which it is not allowed to switch. */
+  /** Whether, for a long time, only a different cluster has answered, and the client may not switch to it. */
   get isStranded(): boolean {
     return this.#strandedMs !== undefined && this.#strandedMs[1] - this.#strandedMs[0] >= STRANDED_MS;
   }
@@ -145,8 +145,8 @@ export class Cluster {
   }
 
   /**
-   * Returns whether the cluster keeps the records of jobs. Unless `asksAgain` is set, `false` may come from a cache
-   * and be some seconds old.
+   * Returns whether the cluster keeps the details of each job. Unless `asksAgain` is set, `false` may come from a
+   * cache and be some seconds old.
    */
   async hasRecords(asksAgain = false, until?: Latch): Promise<boolean> {
     if (this.#link && !this.#link.isRetired && (this.#link.hasRecords || !asksAgain)) return this.#link.hasRecords;
@@ -239,7 +239,8 @@ export class Cluster {
       try {
         await via.askIfKnown(`REVOKE ${names.join(" ")}\n`);
       } catch (error) {
-        // Throw a new, plain failure, because the caller's change has not been sent yet and cannot take effect.
+        // Throw a new failure that does not say "may be done". Only the `REVOKE` was sent, so the caller's own change
+        // cannot take effect.
         throw error instanceof NodeFailed ? new NodeFailed(error.message) : error;
       } finally {
         via.revoking = undefined;
@@ -304,7 +305,7 @@ export class Cluster {
       connection?.close();
       await this.#learn(referred(error));
       this.avoid(address);
-      // This throws `Denied` if no node accepts this client.
+      // Ask all nodes. If none of them accepts this client, this call throws `Denied`.
       if (error instanceof Refused) await this.#countVotes();
       throw new NodeFailed((error as Error).message);
     }
@@ -426,8 +427,9 @@ export class Cluster {
       );
     const isUnanimous = votes.every((vote) => vote.cluster === first.cluster);
     if (this.id) {
-      // Count only the last known members here. The addresses of former members never answer, and must not prevent the
-      // switch to a restored cluster.
+      // Also switch if a majority of the last known members leads to one new cluster. The vote above counts all
+      // addresses, including those of former members, which never answer and could prevent the switch to a restored
+      // cluster.
       const moved = votes.filter((vote) => this.#members.includes(vote.address));
       if (isUnanimous && 2 * moved.length > this.#members.length) this.#changeTo(first);
       return;

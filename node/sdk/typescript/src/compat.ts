@@ -73,7 +73,10 @@ export class Finish {
   }
 }
 
-/** Returns the older form of a `FAIL`. The cluster keeps the last 1,024 bytes, but a stack has its cause at the start. */
+/**
+ * Returns the older form of a `FAIL`. Sends only the start of the error, because a JavaScript stack has its cause
+ * there, and the cluster would keep only the last 1,024 bytes.
+ */
 export function failure({ topic, receipt }: Fields, text: string, rejects: boolean, delay?: number): Request {
   const error = escaped(Buffer.from(text).subarray(0, 1_020).toString(), "an error");
   return [line([rejects ? "REJECT" : "NACK", topic, GROUP], { receipt, delay, error }), 1];
@@ -96,7 +99,7 @@ export async function look(cluster: Cluster, job: JobRef): Promise<Partial<Liste
   }
 }
 
-/** Returns the record of the job when it has ended, or nothing when the cluster has switched to format 5. */
+/** Returns the job's details when the job has ended, or nothing when the cluster has switched to format 5. */
 export function poll(
   cluster: Cluster,
   job: JobRef,
@@ -110,7 +113,8 @@ export function poll(
     if (over.isSet) return undefined;
     const listed = await look(cluster, job);
     known = progressOf(listed);
-    // A job that is deleted while it runs can still be finished.
+    // Also keep waiting for a lost job that still has a worker. It was deleted while it ran, and its worker can still
+    // finish it.
     if (OPEN.includes(listed.state) || (listed.state === "lost" && listed.worker)) return undefined;
     const found = await withResult(cluster, job, listed);
     return isAhead && !found.state && job.offset === undefined ? undefined : found;

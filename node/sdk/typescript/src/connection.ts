@@ -120,7 +120,7 @@ export class Connection {
   /** The revocation of the lost connections, which all calls that wait here share. */
   revoking: Promise<void> | undefined;
   members: string[] = [];
-  /** Whether the cluster keeps the records of jobs, as it does from log format 5 on. `askFormat` sets it. */
+  /** Whether the cluster keeps the details of each job, as it does from log format 5 on. `askFormat` sets it. */
   hasRecords = false;
   /** Whether a waiting command keeps the process alive. Nothing else of a connection does. */
   keepsProcess = true;
@@ -296,7 +296,7 @@ export class Connection {
       first.answer.records.push(JSON.parse(text.slice(7)));
     } else {
       const count = first.answer.lines.push(text);
-      // After a refused line that begins a batch, the node ends the connection.
+      // Expect no further lines if the node has refused the first line of a batch, because it then ends the connection.
       if (count < first.count && !(count === 1 && /^ERR usage: (BATCH|DONE)/.test(text))) return;
       this.#first = first.next;
       // Unlink the request. Once it is in V8's old heap, it would keep all later requests alive until a full

@@ -7,11 +7,14 @@ import { performance } from "./builtins.js";
 import type { Connection } from "./connection.js";
 import { GROUP, line } from "./line.js";
 
-/** The minimum time between two confirmations. For 5 ms after one, the node treats further jobs as confirmed. */
+/**
+ * The minimum time between two confirmations. More frequent ones are unnecessary: for 5 ms after a confirmation,
+ * the node treats further jobs as confirmed.
+ */
 const CONFIRMED_MS = 4;
 /**
- * A worker counts as stalled after this time; it pings twice a second. The node takes back a job that has not
- * reached its worker after 2 s or more.
+ * A worker that has not run for this long counts as stalled. A healthy worker runs at least twice a second, for its
+ * pings. The limit is below the 2 s or more after which the node takes back a job that has not reached its worker.
  */
 export const STALL_MS = 1_500;
 
@@ -22,8 +25,8 @@ export function moment(): Moment {
 }
 
 /**
- * Returns the milliseconds since a moment. It also uses the wall clock, the only one that runs while the machine is
- * suspended.
+ * Returns the milliseconds since a moment. Takes the larger of the monotonic and the wall-clock time, because only
+ * the wall clock runs while the machine is suspended.
  */
 export function ageMs([monotonicMs, dateMs]: Moment): number {
   return Math.max(performance.now() - monotonicMs, Date.now() - dateMs);

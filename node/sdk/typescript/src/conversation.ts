@@ -3,7 +3,10 @@
 const MAX_NAME_BYTES = 244;
 const MAX_TOPIC_BYTES = 249;
 
-/** Percent-encodes every byte of a text. The results sort like the UTF-8 bytes, which strings themselves do not. */
+/**
+ * Percent-encodes every byte of a text. The results sort in the order of the UTF-8 bytes, whereas JavaScript
+ * strings sort by UTF-16 code units.
+ */
 const encoded = (text: string) =>
   Array.from(new TextEncoder().encode(text), (byte) => `%${byte.toString(16).toUpperCase().padStart(2, "0")}`).join("");
 

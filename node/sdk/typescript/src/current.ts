@@ -5,8 +5,8 @@ import { shared } from "./copies.js";
 import type { Scope } from "./scope.js";
 
 /**
- * The step or join in which the current code runs. This storage slows the process's promises only after its first
- * `run`.
+ * The step or join in which the current code runs. An `AsyncLocalStorage` slows down all promises of the process,
+ * but only after its first `run`.
  */
 export const current = shared("scope", new hooks.AsyncLocalStorage<Scope>());
 

@@ -66,7 +66,8 @@ export async function reportCrashes(shift: Shift, queue: string): Promise<void> 
 
 async function nextCrashed(shift: Shift, cluster: Asker, queue: string): Promise<Crashed | null> {
   await learnLimit(shift, cluster, queue);
-  // An offer that is lost or made twice does no harm, so its connection need not be revoked.
+  // Send `CRASHED` as a read, so that a failure does not revoke the connection. It does no harm if the offer of a
+  // crashed job is lost or made twice.
   return shift.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
 }
 

@@ -65,7 +65,10 @@ export class Declarations {
     return declared.pending;
   }
 
-  /** Returns the form of a declaration that only creates a missing queue, unless the program has declared it already. */
+  /**
+   * Returns the declaration for requests that only read: it creates a missing queue, and changes no setting. If the
+   * full declaration was already sent, returns that one, so that nothing is sent again.
+   */
   forReader(declaration: string): string {
     return this.has(declaration) ? declaration : declaration.trimEnd() + READER;
   }
@@ -110,8 +113,8 @@ export class Declarations {
       declared.checkedMs = performance.now();
     } catch (error) {
       if (!(error instanceof Denied)) throw error;
-      // Only warn, because the queue may still exist: the list of queues also leaves out a queue to which the user may
-      // only publish.
+      // Only warn, because the queue may still exist. `QUEUES` does not list a queue to which this user may only
+      // publish.
       log.warn(`the queue ${queueOf(declaration)} was deleted or changed, and cannot be declared: ${error.message}`);
       declared.checkedMs = Number.POSITIVE_INFINITY;
     }

@@ -46,7 +46,10 @@ function kindOf(error: unknown): string | undefined {
   return typeof kind === "string" && /^\P{Cc}{1,64}$/u.test(kind) ? kind : undefined;
 }
 
-/** Returns the text of an error, and its kind. The cluster shows the start of a text that begins with its kind. */
+/**
+ * Returns the text of an error, and its kind. If the text begins with the kind, the cluster shows the text's start
+ * as the cause.
+ */
 export function described(error: unknown): [text: string, kind: string | undefined] {
   try {
     const text = textOf(error, new Set());

@@ -12,7 +12,8 @@ export function resultOf(job: Job, isTask: boolean, value: unknown): Encoded | s
   if (!(RESULT_TTL in job.headers)) return undefined;
   try {
     const result = isTask ? encodedWhole("result", value) : encodedFor(job.topic, "result", value);
-    // Send the result only up to the largest size that any node reads. Below that size, the node applies its own limit.
+    // Refuse a result here only if it is too large for any node. A smaller one is sent, and the node checks it against
+    // its own limit.
     if (Buffer.byteLength(result[1]) <= LARGEST_MESSAGE_BYTES) return result;
     throw new RangeError(`too_large: the value has more than ${LARGEST_MESSAGE_BYTES} bytes`);
   } catch (error) {

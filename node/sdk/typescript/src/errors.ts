@@ -36,7 +36,10 @@ export class Denied extends Refused {}
 /** The id was used for another message, or `expect` or `expectKey` does not hold. */
 export class Conflict extends Refused {}
 
-/** In a handler: this call would overfill a finish or a step, and has added nothing. If it is not caught, the job is dead at once. */
+/**
+ * In a handler: this call would exceed the limits of the commit that ends the job or stores the step, and has added
+ * nothing. If the error is not caught, the job is dead at once.
+ */
 export class TooLarge extends Refused {}
 
 /** The cluster was restored, or the topic began at offset 1 again. The subscription can go on. */
@@ -91,7 +94,10 @@ export class Defer extends Named {
   }
 }
 
-/** Leaves the handler of a job that sleeps in `job.wait` or `job.join`. It is no failure, so a `catch` must throw it again. */
+/**
+ * Ends a handler's run when its job goes to sleep in `job.wait` or `job.join`. It is not a failure, so a `catch`
+ * must throw it again.
+ */
 export class Sleeping extends Named {
   /** `step` is the name of the wait or the join. */
   constructor(readonly step: string) {

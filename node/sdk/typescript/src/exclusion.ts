@@ -18,7 +18,7 @@ export async function excludesOthers(cluster: Asker, job: Fields): Promise<boole
     if (listed?.document<{ order: string }[]>()[0]?.order === "key") return true;
     if (!(await cluster.hasRecords())) return false;
     const { unique, text, base64 } = await recordOf(cluster, job);
-    // Assume a unique name if the job has no data, because the record of a purged job does not show its name.
+    // A job without data was purged, and its details no longer show a unique name. To be safe, assume that it has one.
     return Boolean(unique) || (text ?? base64) === undefined;
   } catch (error) {
     log.info(`cannot find out whether other jobs wait for the job ${job.id}: ${error}`);

@@ -1,4 +1,4 @@
-/** A job as its producer sees it: its record, its result, its steps and signals, its retry and its cancellation. */
+/** A job as its producer sees it: its details, its result, its steps and signals, its retry and its cancellation. */
 
 import { performance } from "./builtins.js";
 import { refuseWhileCapturing } from "./capture.js";
@@ -55,8 +55,8 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * The cluster, for each request of this handle. Checks first that the job's step is stored, because the request
-   * would not find the job otherwise.
+   * The cluster for this handle's requests. Throws if the job was enqueued inside a step that is not stored yet,
+   * because the job does not exist until then.
    */
   get #cluster(): Cluster {
     if (!this.#step || this.#step.state === "stored") return this.#home;
@@ -64,7 +64,7 @@ export class JobHandle<Result = unknown> {
     throw new WiberError(`${problem}; return its id from the step, or wait for it with job.join`);
   }
 
-  /** Returns the job's record, or `undefined` if the cluster does not know the job or has deleted it. */
+  /** Returns the job's details, or `undefined` if the cluster does not know the job or has deleted it. */
   async get(): Promise<JobRecord<Result> | undefined> {
     const job = await this.#ask("");
     return job ? recordOf(job) : undefined;
@@ -121,8 +121,8 @@ export class JobHandle<Result = unknown> {
       return Boolean(steered?.count) || steered?.state === "cancelled";
     } catch (error) {
       if (codeOf(error) !== "forbidden") throw error;
-      // Fall back to the older commands, with which the rights `publish` and `subscribe` are enough to cancel a plain
-      // delayed message.
+      // The user may not cancel jobs. Try the older commands, which can cancel a plain delayed message with only the
+      // rights `publish` and `subscribe`.
       return compat.cancel(this.#cluster, { ...this.#job }).catch((other) => {
         throw codeOf(other) === "forbidden" ? error : other;
       });
@@ -130,8 +130,9 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * Ends the job's `wait` of this name, also if that has not begun. `data` has up to 256 KiB. Throws `Refused` with the code
-   * `signal_refused` if the job is unknown or has ended, the wait has timed out, or the name has other data already.
+   * Sends a signal that ends the job's `wait` of this name. The wait need not have begun yet. `data` has up to 256
+   * KiB. Throws `Refused` with the code `signal_refused` if the job is unknown or has ended, if the wait has timed
+   * out, or if this signal was already sent with other data.
    */
   async signal(name: string, data?: unknown): Promise<void> {
     const [type, body] = encodedWhole("data", data);

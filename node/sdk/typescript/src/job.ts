@@ -70,8 +70,8 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
   }
 
   /**
-   * Adds the job from `task.message` or `queue.message` in one commit with the end of this one, or inside a step, with that
-   * step. Throws `TooLarge` beyond 1,000 messages or the size of a batch.
+   * Adds a job from `task.message` or `queue.message`. It is stored in the commit that ends the current job. Inside
+   * a step, it is stored with that step. Throws `TooLarge` beyond 1,000 messages or the size of a batch.
    */
   enqueue(message: Message): void;
   /** Adds a further job in the same way. Outside a step, it can have the same unique name as this one. */
@@ -123,7 +123,10 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
     return this.#run.steps().join(name, children, optionsOf(options));
   }
 
-  /** Says in the job's record how far it is, from 0 to 1. The newest report is sent once a second, with 256 bytes of its text. */
+  /**
+   * Shows in the job's details how far it is, from 0 to 1. The newest report is sent once a second, with 256 bytes
+   * of its text.
+   */
   progress(fraction: number, text?: string): void {
     this.#run.steps().store.report(progressFrom(fraction, text));
   }

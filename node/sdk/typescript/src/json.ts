@@ -37,7 +37,7 @@ export interface Change {
   what: string;
 }
 
-/** The depth limit only has to end the search in a cyclic value. `JSON.stringify` then reports the cycle. */
+/** This limit exists only to end the search in a cyclic value. `JSON.stringify` then reports the cycle. */
 const MAX_DEPTH = 1_000;
 const here = (what: string): Change => ({ path: "", what });
 
@@ -87,7 +87,8 @@ export function lossIn(sent: unknown, arrived: unknown, depth = 0): Change | und
   if (typeof sent !== "object" || sent === null || depth > MAX_DEPTH || ArrayBuffer.isView(sent)) return undefined;
   const name = Object.getPrototypeOf(sent)?.constructor?.name ?? "Object";
   const isObject = typeof arrived === "object" && arrived !== null;
-  // If `arrived` is the very same value as `sent`, it stands for the JSON of that value, which has no class.
+  // A caller passes `sent` itself as `arrived` to ask what plain JSON would lose. JSON keeps no class, so no class
+  // counts as kept then.
   const kept = sent !== arrived && isObject && Object.getPrototypeOf(arrived)?.constructor?.name;
   if (name !== "Object" && name !== "Array") return kept === name ? undefined : here(`its class ${name}`);
   if (!isObject || (kept && kept !== name)) return undefined;

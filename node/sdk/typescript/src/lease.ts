@@ -38,8 +38,9 @@ import { after, Latch, type Places, sleep } from "./time.js";
 import { inConsumerSpan } from "./tracing.js";
 
 /**
- * The usual and the urgent interval between extensions. A worker learns of a cancellation only from the answer to
- * an extension. After the loss of a node, the cluster waits just 6 s for an extension.
+ * The usual and the urgent interval between extensions. The usual one is short, because a worker learns of a
+ * cancellation only from the answer to an extension. The urgent one applies after the loss of a node, when the
+ * cluster waits just 6 s for an extension.
  */
 const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
 /** After `maxRunMs` or the start of a sleep, a handler has this long to stop. */
@@ -57,7 +58,7 @@ export interface Shift {
   maxDeliveries: number | undefined;
   maxMessageBytes: number;
   places: Places;
-  /** Frees the slot of a handler that cannot be stopped for the next job. `giveUp` is called when the worker ends. */
+  /** Gives the slot of a handler that cannot be stopped to the next job. `giveUp` is called when the worker ends. */
   replace(ended: Latch, giveUp: () => void): void;
   stopping: Latch;
   /** Set when the grace time is over, and the handlers have had a short time to stop. */
@@ -71,8 +72,9 @@ type Ended = { value: unknown } | Failure;
 
 export class Lease implements Run {
   /**
-   * Whether a redelivery of the job joins this lease instead of starting a new run. Turned off before any answer
-   * except a finish, because such an answer can make the cluster redeliver the job at once.
+   * Whether a redelivery of the job joins this lease instead of starting a new run. It is turned off before the
+   * worker sends any answer other than a finish. After such an answer, the cluster can redeliver the job at once,
+   * and that delivery needs a new run.
    */
   takesReceipts = true;
   readonly ended = new Latch();
@@ -116,8 +118,8 @@ export class Lease implements Run {
   get isLastAttempt(): boolean {
     const { last, delivery, headers } = this.delivery;
     if (last || headers?.["job-max-deliveries"]) return last === true;
-    // Use the task's or the queue's limit, because a job from a schedule or another program does not carry its task's
-    // limit.
+    // The job carries no limit of its own, as when it comes from a schedule or another program. Use the task's or the
+    // queue's limit.
     return [this.#route, this.shift].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
   }
 
@@ -131,7 +133,7 @@ export class Lease implements Run {
   }
 
   add(message: Message): void {
-    // Before log format 5, the result is one of the messages.
+    // Before log format 5, a job's result is stored as one more message of its finish, so leave room for it.
     const maxCount = MAX_BATCH - Number(this.shift.cluster.isOlder && RESULT_TTL in this.#job.headers);
     this.#batch ??= new Batch("the end of a job", this.shift.maxMessageBytes, maxCount);
     if (this.#running) {
@@ -183,8 +185,8 @@ export class Lease implements Run {
   }
 
   /**
-   * Starts the handler. First checks with the cluster if the job was delayed, in transit or waiting for a free
-   * slot, for so long that another worker may have it.
+   * Starts the handler. If the job has spent so long in transit or waiting for a free slot that another worker may
+   * have it, first asks the cluster.
    */
   async #begin(known: Moment): Promise<void> {
     let [confirmed, patienceMs] = [known, STALL_MS];
@@ -192,8 +194,8 @@ export class Lease implements Run {
       const [{ receipt, topic }, asked] = [this.delivery, moment()];
       try {
         await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.stopping });
-        // Check the age again, because the process can also freeze before it reads this answer. Double the allowed age,
-        // so that a slow cluster does not prevent the start.
+        // The loop checks the age again, because the process can also freeze before it reads this answer. Double the
+        // allowed age each time, so that a slow cluster does not prevent the start for ever.
         [confirmed, patienceMs] = [asked, 2 * patienceMs];
       } catch (error) {
         log.info(`cannot extend ${this.title} before its start: ${error}`);
@@ -230,8 +232,8 @@ export class Lease implements Run {
       if (failure?.error instanceof Defer) this.#steps?.warnOfCaught("the deferral");
       if (failure && this.stopReason) {
         log.info(`${this.title} was stopped: ${this.stopReason}`);
-        // Add the handler's own error to the stack: a promise has no stack, but the error of the aborted call shows
-        // where the handler was.
+        // Append the handler's own error to the timeout's stack, to show where the handler was. A pending promise has
+        // no stack, but the call that was aborted has thrown an error with one.
         if (this.stopReason instanceof TimedOut && failure.error !== this.stopReason)
           this.stopReason.stack += `\nthe handler has ended with ${described(failure.error)[0]}`;
         failure = { error: this.#verdictOn(this.stopReason) };
@@ -346,7 +348,8 @@ export class Lease implements Run {
           // Stop the handler, but keep extending the job, so that it keeps its key and its unique name until the
           // handler has ended.
           if (codeOf(error) === "cancelled") this.abort(new JobCancelled("the job was cancelled"));
-          // Only remember that the receipt has expired. The next pause gives a redelivery of the job time to arrive.
+          // Remember that the receipt has expired, but do not stop the handler yet. During the next pause, the job may
+          // be redelivered to this worker with a new receipt.
           else if (endsDelivery(error, topic)) expired = receipt;
           else log.info(`cannot extend ${this.title}: ${error}`);
         }
@@ -410,7 +413,8 @@ export class Lease implements Run {
       );
     const isFinal = isFinalError || Boolean(refused);
     const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
-    // Run the hooks before answering. If the process dies in a hook, the job is then reported again.
+    // Run the hooks before answering. If the process dies in a hook, the job has no answer, so the cluster offers it to
+    // another worker as crashed, and the hooks run again.
     if (isDead && !this.#steps?.dueRetries.has(join)) await reportDeath(this.shift, this.#job, error);
     this.takesReceipts = false;
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;

@@ -43,21 +43,23 @@ async function answerOf(socket: Socket, question: string): Promise<string> {
 /**
  * Connects without TLS. Returns the connection, and the login to send on it, which may be empty.
  *
- * Off loopback, the node must first answer that it has users and no TLS. Each question ends its connection.
+ * Unless the node is on loopback, it is probed first: the password is sent only if the node has users and no TLS.
+ * Each probe uses a connection of its own.
  */
 export async function openPlain(host: string, port: number, login: string): Promise<[Socket, string]> {
   const socket = await connect(host, port);
   const peer = socket.remoteAddress ?? "";
   if (/^(::1$|(::ffff:)?127\.)/.test(peer)) return [socket, login];
-  // The name may lead to another machine the next time, so the further connections go to `peer`.
+  // Make all further connections to the IP address `peer`, because the host name may resolve to another machine next
+  // time.
   const ask = async (question: string) => answerOf(await connect(peer, port), question);
   const first = await answerOf(socket, "NODES\n");
   let isNeeded = first.startsWith("ERR unauthorized: this node requires a user");
   if (first.startsWith("ERR unauthorized") && !isNeeded)
     throw new Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA");
   if (!isNeeded) {
-    // The node accepts this machine without a login. Still check whether to log in, because that limits the client to
-    // its user's rights.
+    // The node accepts this machine without a login. Find out whether a login is possible anyway, because it restricts
+    // the client to its user's rights. This probe sends the user's name without the password.
     const answer = await ask(`${login.split(" ", 2).join(" ")}\n`);
     if (answer.startsWith("ERR unknown")) throw new Denied("unauthorized: this node has no users");
     if (!/^(ERR unauthorized: wrong user|OK authenticated)/.test(answer))

@@ -36,7 +36,10 @@ export class MadeSteps implements StepStore {
   readonly #outcomes: Map<string, readonly unknown[]>;
   readonly #stop: AbortSignal | undefined;
 
-  /** `isTest` is false for the job of a direct call of a task. Nobody would see the messages of such a job. */
+  /**
+   * `isTest` is false if the job was made for a direct call of a task. Unless a test captures them, nobody would
+   * see the messages that such a job adds.
+   */
   constructor(
     { steps = {}, signals = {}, children = {}, signal }: MadeJobOptions,
     private readonly isTest: boolean,

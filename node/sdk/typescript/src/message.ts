@@ -12,7 +12,10 @@ import { traceHeaders } from "./tracing.js";
 export interface MessageOptions {
   /** Orders the job and names its lane. In a topic, the message is the key's new value. The default is none. */
   key?: string | number;
-  /** Within ten minutes, and for as long as it is delayed, a message with the same id is stored once. The default is a new id. */
+  /**
+   * A second message with the same id is not stored. That holds for ten minutes, and for as long as the first
+   * message is delayed. The default is a new id.
+   */
   id?: string | number;
   /** The message enters its topic after this time. The default is 0. */
   delayMs?: number;
@@ -35,7 +38,10 @@ export interface JobOptions extends MessageOptions {
   name?: string;
   /** Until this job has ended, another one with the same unique name is a duplicate. The default is none. */
   unique?: string | number;
-  /** With "keep", the default, a duplicate is not stored. With "replace", it cancels the other job, or follows it if that has started. */
+  /**
+   * With "keep", the default, a duplicate is not stored. With "replace", the new job cancels the other one. If the
+   * other job has already started, the new job runs after it.
+   */
   onDuplicate?: "keep" | "replace";
   /** A replacement is due at most this long after the first job of its series. The default is no limit. */
   maxDelayMs?: number;
@@ -171,7 +177,10 @@ declare const RESULT: unique symbol;
 
 /** A message for a batch. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
 export class Message<Result = unknown> {
-  /** @internal Makes `Client.batch` store the job by the rules of `Queue.enqueue`, and gets the whole answer. */
+  /**
+   * @internal If set, `Client.batch` stores the job by the rules of `Queue.enqueue`, and puts the whole answer into
+   * `stored`.
+   */
   enqueue?: { stored?: object };
   /** It exists only for the type checker, which learns from it what the children of a join return. */
   declare readonly [RESULT]?: Result;
@@ -216,13 +225,13 @@ export class Message<Result = unknown> {
   }
 
   /**
-   * @internal Returns the message of a job. Its headers are the same in each log format, so that a retry after a
-   * switch of the format is still a duplicate.
+   * @internal Returns the message of a job. Its headers are the same in each log format. So if the format switches
+   * between an attempt and its retry, the cluster still recognises the retry as a duplicate.
    */
   static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
     const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
-    // Throw only for a message with a name. One without a name only causes a warning, because released versions accept
-    // it as data.
+    // Passing a `Message` as data is a mistake. Throw only if that message has a job name. Without a name it only
+    // causes a warning, because released versions accept it as data.
     if (data instanceof Message && data.given.options.name) throw new TypeError(MESSAGE_AS_DATA);
     const jobName = label(name, "the name of a job");
     rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);

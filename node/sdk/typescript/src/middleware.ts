@@ -35,9 +35,10 @@ export interface Middleware {
    */
   enqueue?(job: NewJob, next: () => Promise<void>): unknown;
   /**
-   * Surrounds each attempt. `next` runs the handler. A returned value other than `undefined` replaces the result. To skip
-   * the handler, return such a value; without it and without `next`, the attempt fails. `next` also rejects with `Defer`
-   * and `Sleeping`, which are no failures: throw them again.
+   * Surrounds each attempt. `next` runs the handler. If this method returns anything but `undefined`, that value
+   * replaces the result. To skip the handler, return such a value without calling `next`. A method that neither
+   * calls `next` nor returns a value fails the attempt. `next` also rejects with `Defer` and `Sleeping`, which are
+   * not failures: throw them again.
    */
   attempt?(job: Job, next: () => Promise<unknown>): unknown;
   /** Runs at each job's last failure, after the hooks of its task and its worker. */

@@ -32,7 +32,10 @@ const MAX_PAGE = 1_000;
 /** Whether `enqueue` is calling `message`. It then runs the middleware itself, around the commit. */
 let isEnqueueing = false;
 
-/** A setting that is left out stays as it is, so the defaults are those of a new queue. A rate is a text such as `10/s` or `500/15m`; "none" removes a limit. */
+/**
+ * A setting that is left out stays as it is. The defaults below apply only to a new queue. A rate is a text such as
+ * `10/s` or `500/15m`; "none" removes a limit.
+ */
 export interface QueueOptions {
   /** The client of the queue's cluster. The default is `defaultClient()`, which reads `WIBER_ADDR`. */
   client?: Client;

@@ -1,4 +1,4 @@
-/** The records of jobs, and the filters that select them. */
+/** The details of jobs, and the filters that select them. */
 
 import { JobCancelled, JobFailed, JobLost, ResultMissing } from "./errors.js";
 import { escaped, refuseOthers, unix, word } from "./line.js";
@@ -7,7 +7,7 @@ import { decoded, type Encoded } from "./message.js";
 /** The state of a job. In this type, a sleeping job counts as retrying; `JobStatus` tells them apart. */
 export type JobState = "delayed" | "waiting" | "running" | "retrying" | "dead" | "done" | "cancelled" | "lost";
 
-/** The state in a job's record. A sleeping job waits for a signal, a time or its children, and holds no worker. */
+/** The state in a job's details. A sleeping job waits for a signal, a time or its children, and holds no worker. */
 export type JobStatus = JobState | "sleeping";
 
 export interface JobProgress {
@@ -124,7 +124,7 @@ export interface Steered {
   skipped: number;
 }
 
-/** @internal A job's record in the line protocol. */
+/** @internal A job's details in the line protocol. */
 export interface JobFields {
   state?: JobStatus;
   serial?: number;
@@ -160,7 +160,8 @@ export interface JobRef {
 
 /** @internal Returns the words that name a job in a command for this cluster. */
 export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current: string, beforeId = ""): string {
-  // A handle from before log format 5 has only an offset. A node takes twice the offset as a serial.
+  // A handle from before log format 5 has only an offset. Compute its serial: for a job without a delay, that is twice
+  // the offset.
   const known = serial ?? (offset && 2 * offset);
   return `${queue} ${beforeId}${id}${known && cluster === current ? ` --serial ${known}` : ""}`;
 }

@@ -30,8 +30,8 @@ export function isHopeless(error: unknown): boolean {
 }
 
 /**
- * Returns whether a child has the same id as another child or as its parent. That is final, because each run must
- * list the same children.
+ * Returns whether a child has the same id as another child or as its parent. A retry cannot fix that, because each
+ * run must list the same children.
  */
 export function repeatsId(parent: { topic: string; id: string }, children: Part[]): boolean {
   const named = [parent, ...children.map(({ message }) => message)].filter(({ id }) => id);
@@ -50,16 +50,16 @@ export function leaveOut(title: string, parts: Part[], error: unknown): boolean 
 function placeOf(parts: Part[], { code, message: text }: Refused): number | undefined {
   const named = / \(message (\d+)\)/.exec(text);
   if (named) return Number(named[1]);
-  // Finds the messages to which the refusal can refer. The cluster skips a duplicate job by itself, and does not refuse
-  // it.
+  // Find the messages that the refusal can mean. Unless it names an id, only plain messages qualify: the cluster skips
+  // a duplicate job, and does not refuse it.
   const canBeMeant = ({ id, message }: Part) =>
     id && (code === "id_conflict" ? text.startsWith(`id_conflict ${id}: `) : !message.declaration);
   return parts.filter(canBeMeant).length === 1 ? parts.findIndex(canBeMeant) : undefined;
 }
 
 /**
- * Returns whether the error means that the worker no longer has its job. A missing group counts only for the job's
- * own `queue`, because the queue of a further job can be missing, too.
+ * Returns whether the error means that the worker no longer has its job. A missing group means that only if it is
+ * the group of the job's own `queue`. The missing queue could also be that of a job that the handler enqueues.
  */
 export function endsDelivery(error: unknown, queue: string): boolean {
   if (!(error instanceof Refused)) return false;

@@ -1,5 +1,5 @@
-//! `CONNECTION` and `REVOKE`, see [`crate::revocation`]. They are not variants of [`super::Command`], because programs match
-//! that type exhaustively.
+//! `CONNECTION` and `REVOKE`, see [`crate::revocation`]. They are not variants of [`super::Command`], because a new
+//! variant would break programs that match that type exhaustively.
 
 use super::words::next_word;
 use crate::{

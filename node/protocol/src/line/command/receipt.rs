@@ -1,5 +1,5 @@
-//! `RECEIPT`, which asks whether an answer has taken effect. It is not a variant of [`super::Command`], because programs
-//! match that type exhaustively.
+//! `RECEIPT`, which asks whether an answer has taken effect. It is not a variant of [`super::Command`], because a new
+//! variant would break programs that match that type exhaustively.
 
 use super::words::{
     check, check_group, check_topic, decoded, next_word, no_words, push_words, take_topic, take_word,

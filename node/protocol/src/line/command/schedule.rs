@@ -1,5 +1,5 @@
-//! `SCHEDULE` and `SCHEDULES`, and their answers. They are not variants of [`super::Command`], because programs match that
-//! type exhaustively.
+//! `SCHEDULE` and `SCHEDULES`, and their answers. They are not variants of [`super::Command`], because a new variant
+//! would break programs that match that type exhaustively.
 
 mod of_queue;
 mod syntax;

@@ -1,5 +1,5 @@
-//! `STOP`, with which a member says where it has stopped taking records. It is not a variant of [`super::Command`], because
-//! programs match that type exhaustively.
+//! `STOP`, with which a member says where it has stopped taking records. It is not a variant of [`super::Command`],
+//! because a new variant would break programs that match that type exhaustively.
 
 use super::words::{
     check, check_group, check_topic, decoded, next_word, once, push_words, take_topic, take_word,
@@ -19,7 +19,7 @@ pub struct StopCommand<'a> {
     pub group: &'a str,
     /// The receipt of the last record that the worker has taken. `None` if it has taken none.
     pub after: Option<String>,
-    /// Whether the membership ends, while the worker keeps its records until their deadlines.
+    /// If true, the membership ends, but the worker keeps the records that it has taken until their deadlines.
     pub detaches: bool,
 }
 

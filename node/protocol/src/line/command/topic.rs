@@ -103,8 +103,8 @@ impl<'a> TopicCommand<'a> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
         match &self.op {
-            // Refuse a name that looks like a pattern only when creating a topic. A publish can create a topic with
-            // such a name, so the other changes must accept it.
+            // Refuse a name that looks like a pattern only in `Create`. The other changes must accept such a name,
+            // because a publish can create a topic that has it.
             TopicAction::Create { settings, .. } => {
                 check(
                     Pattern::new(self.topic).is_ok_and(|name| name.is_literal()),

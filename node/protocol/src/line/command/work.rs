@@ -219,7 +219,8 @@ impl<'a> Options<'a> {
                 values.0.push((field, parse_value(field, word, self.usage)?));
             }
         }
-        // Check before converting, because the conversion would clamp an invalid share into its range.
+        // Check the values here, before the caller converts them to their types. That conversion would clamp an invalid
+        // `Share` into its range, and so hide the mistake.
         values.check().map(|()| values)
     }
 

@@ -1,7 +1,8 @@
 //! Reduces the statuses of some or all nodes to a [`Quorum`].
 //!
 //! The leader's status alone tells which followers answer and how far they are behind. The followers' statuses add the
-//! state of their disks and logs, and the links between them. Without evidence against it, a link or a disk works.
+//! state of their disks and logs, and the links between them. A link or a disk is assumed to work unless a status says
+//! otherwise.
 
 use super::{Leadership, Member, Quorum, Trouble};
 use crate::status::{Formation, MemberList, MemberStatus, NodeStatus, PeerStatus, Role};
@@ -58,8 +59,8 @@ impl NodeStatus {
         match self.role {
             Role::Leader if self.quorum_ack_ms.is_none() => peer.connected,
             Role::Leader => peer.connected && peer.last_ack_ms.is_some_and(|ms| !self.is_silence(ms)),
-            // Do not require a connection on a node of an older version, because such a follower may connect to another
-            // follower only for an election.
+            // If this node runs an older version (it reports no `silence_ms`), do not require an open connection. Such
+            // a follower may connect to other followers only during an election.
             _ => (peer.connected || self.silence_ms.is_none()) && !peer.is_suspected(),
         }
     }
@@ -177,8 +178,8 @@ fn troubles(
         position.is_some_and(|index| leader.is_far_ahead_of(index))
     });
     let is_opening = own.is_some_and(NodeStatus::is_opening);
-    // Also treat a stalled flush on a silent follower as a hung disk, because a follower stops answering the leader
-    // some seconds before it reports the hang itself.
+    // Also count the disk as hung if the follower is silent and its flush is stalled. A follower with a hung disk stops
+    // answering the leader some seconds before it reports the hang itself.
     let is_silent = |(leader, peer): (&NodeStatus, &PeerStatus)| peer.connected && !leader.reaches(peer);
     let hangs = match storage {
         Some(storage) => storage.is_hung || (storage.stalled_ms >= STALLED_MS && seen.is_some_and(is_silent)),

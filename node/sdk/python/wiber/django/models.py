@@ -1,1 +1,3 @@
-"""Django sends `post_migrate` only to applications that have this module."""
+"""This module is empty, but must exist: Django sends `post_migrate` only to applications that have a `models`
+module.
+"""

@@ -1,4 +1,4 @@
-"""Translates between Django's tasks and results, and Wiber's jobs and their records."""
+"""Translates between Django's tasks and results, and Wiber's jobs and their details."""
 
 from __future__ import annotations
 
@@ -83,8 +83,8 @@ def result_of(backend: str, queue: str, task: AnyTask, record: Mapping[str, Any]
             datetime.fromtimestamp(max(ms, enqueued_ms) / 1000, zones.utc if settings.USE_TZ else None) if ms else None
         )
 
-    # Index the workers by attempt number. A number repeats after a deferred attempt, which does not count. And a record
-    # with many attempts lacks the middle ones.
+    # Index the workers by attempt number, because positions in `attempts` do not match the numbers. A number repeats
+    # after a deferred attempt, and a job with many attempts lists only the first and the last ones.
     workers = {attempt["attempt"]: attempt["worker"] for attempt in attempts}
     result: AnyResult = base.TaskResult(
         task=task,

@@ -48,7 +48,8 @@ class DjangoWorker(Worker):
         signals.task_started.send(type(self._backend), task_result=result)
         context = [base.TaskContext(task_result=result)] if result.task.takes_context else []
         call = functools.partial(result.task.func, *context, *result.args, **result.kwargs)
-        # `async_to_sync` runs the task's queries in this thread, whose connections the middleware looks after.
+        # Run an `async` task through `async_to_sync`, so that its queries run in this thread. The middleware manages
+        # this thread's database connections.
         value = normalize_json(async_to_sync(_stoppable)(job, call) if inspect.iscoroutinefunction(call) else call())
         if not (job._passage and job._passage.exit):
             self._finish(job, {**record, "state": "done", "result": value})
@@ -58,7 +59,9 @@ class DjangoWorker(Worker):
         return result_of(self._backend.alias, job.topic, find_task(job.name), record)
 
     def _record_of(self, job: Job) -> dict[str, Any]:
-        """Returns the record of a running job. A first run needs no request for that."""
+        """Returns the details of a running job. In the job's first run, they are built without a request to the
+        cluster.
+        """
         try:
             stored = self.queue.job(job.id).get() if job.attempt > 1 or "steps" in job._fields else None
         except WiberError as error:

@@ -68,8 +68,8 @@ class Position:
         return json.loads(records[-1].text)["rows"] if records else []
 
     async def _create_topic(self) -> None:
-        """Creates the position's topic with settings, because the cluster's retention would delete records of a
-        topic without any.
+        """Creates the position's topic with settings of its own. Without settings, the cluster's retention would
+        apply to the topic and delete the position.
         """
         try:
             await self._cluster.ask(line("TOPIC", TOPIC, create=True, keep_per_key=1), cluster=self.cluster_id)
@@ -81,9 +81,11 @@ class Position:
                 raise
 
     async def advance(self, rows: Sequence[Row]) -> None:
-        """Stores the jobs. In a refusal, the position has the `index` 0, and the rows follow.
+        """Stores the jobs together with the new position. In a refusal, `index` 0 means the position, and the rows
+        count from 1.
 
-        The position has no id, so the repeat of a stored batch gets `key_mismatch`, like the batch of a slower relay.
+        The position's message has no id. So if a stored batch is repeated, it gets `key_mismatch`, just like the
+        batch of a relay that has lost a race.
         """
         value = json.dumps({"rows": [row[:2] for row in rows]}, separators=(",", ":")).encode()
         first = line("BATCH", len(rows) + 1) + line(
@@ -111,12 +113,14 @@ class Position:
         """Returns whether a refusal only says that the cluster has had this job before."""
         if error.code != "id_conflict":
             return error.code == "already_stored"
-        # No other row has this id, so the job was stored, and cancelled during its delay.
+        # The id is the row's random token, so no other row has it. The conflict then means that this job was stored
+        # before, and was cancelled during its delay.
         if row.job_id == row.token:
             return True
         if not _DELAY.search(row.options):
             return False
-        # Ask for the existing job, because two otherwise equal jobs with a delay differ in their dates.
+        # Two equal jobs with a delay get different dates, so the cluster reports a conflict. Fetch the existing job,
+        # and compare the data here.
         try:
             answer = await self._cluster.ask(line("JOB", row.queue, row.job_id), reads=True, older=no_older_form)
         except Refused as other:

@@ -206,7 +206,8 @@ class _Mover:
         run = self._database.run
         blocking(self._cluster.ask)(b"PING\n", reads=True)
         cluster_id, position = self._cluster.id, self._position
-        # This write also keeps a relay from serving a standby, where it could not delete a row.
+        # Claim the outbox for this cluster. The write also fails on a standby database, which is intended: a relay
+        # could not delete rows there.
         claim = "update wiber_outbox_state set cluster = coalesce(cluster, ?) returning identity, cluster"
         if not (state := run(claim, cluster_id)):
             run(first_state(self._database.dialect))
@@ -248,8 +249,8 @@ class _Mover:
     def _select(self) -> list[Row]:
         self._held = {queue: until for queue, until in self._held.items() if until > threads.now()}
         held = f" and queue not in ({', '.join('?' * len(self._held))})" if self._held else ""
-        # Hide the limit from the planner, so that it follows the index instead of sorting. The table's statistics never
-        # predict a backlog.
+        # Pass the limit as a subquery, so that the planner cannot see it and follows the index instead of sorting. The
+        # planner would choose badly, because the table's statistics never predict a backlog.
         oldest = f"select * from wiber_outbox where {WAITING}{held} order by seq limit (select {self._limit})"
         size = "sum(length(body) + length(options) + length(terms)) over (order by seq)"
         sized = f"select *, {size} as bytes, row_number() over (order by seq) as place from ({oldest}) oldest"
@@ -257,8 +258,8 @@ class _Mover:
         rows = list(map(Row._make, self._database.run(f"{query} order by seq", *self._held)))
         ids = set[str]()
         for at, row in enumerate(rows):
-            # End the batch before this row if necessary: a batch cannot have an id twice, and an `--expect` does not
-            # see earlier jobs of the same batch.
+            # End the batch before this row if it repeats an id, has an `--expect`, or is malformed. A batch cannot have
+            # an id twice, and an `--expect` does not see earlier jobs of the same batch.
             if at and (row.job_id in ids or " --expect" in row.options or not row.is_sound()):
                 self._limit = at
                 return rows[:at]

@@ -51,8 +51,8 @@ def _random(dialect: Dialect) -> str:
 def _creation(dialect: Dialect) -> list[str]:
     if dialect == "sqlite":
         return schema(dialect)
-    # Take a lock, and create the tables only if they are missing. In PostgreSQL, `if not exists` fails during a
-    # concurrent creation, and for an index it waits for all writers.
+    # Take a lock, and create the tables only if they are missing. PostgreSQL's `if not exists` is not enough: it fails
+    # during a concurrent creation, and for an index it waits for all writers.
     lock, statements = "perform pg_advisory_xact_lock(hashtext('wiber_outbox'))", "; ".join(schema(dialect))
     is_missing = "to_regclass('wiber_outbox') is null or to_regclass('wiber_outbox_state') is null"
     return [f"do $$ begin if {is_missing} then {lock}; {statements}; end if; end $$"]
@@ -123,8 +123,8 @@ def renew_identity(connection: object) -> None:
 def resume(connection: object, since: datetime | None, *, client: Client | None = None) -> int:
     """Lets the relays go on with a restored or new cluster, and returns the number of rows that they relay again.
 
-    These are the kept rows that were relayed `since` the restored moment; with `None`, no rows. If the outbox belongs
-    to this cluster already, nothing changes.
+    `since` is the moment to which the cluster was restored. The kept rows that were relayed since then are
+    relayed again; with `None`, no rows are. If the outbox belongs to this cluster already, nothing changes.
     """
     if not (since is None or isinstance(since, datetime)):
         raise TypeError(f"since is a datetime or None, not {since!r}")

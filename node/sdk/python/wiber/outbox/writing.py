@@ -56,7 +56,7 @@ def _statements(rows: Sequence[Sequence[object]]) -> Iterator[tuple[str, list[ob
 
 
 def _report(returned: Rows) -> None:
-    # In its pipeline mode, psycopg returns nothing yet.
+    # `returned` is empty in psycopg's pipeline mode, where results arrive later.
     if returned and (unserved_ms := returned[0][0] or 0) > _UNSERVED_MS:
         _reports.say(
             "unserved",

@@ -81,8 +81,8 @@ export class Position {
   }
 
   /**
-   * Creates the position's topic with settings, because the cluster's retention would delete records of a topic
-   * without any.
+   * Creates the position's topic with settings of its own. Without settings, the cluster's retention would apply to
+   * the topic and delete the position.
    */
   async #createTopic(): Promise<void> {
     try {
@@ -96,8 +96,11 @@ export class Position {
   }
 
   /**
-   * Stores the jobs. In a refusal, the position has the `index` 0, and the rows follow. The position has no id, so the
-   * repeat of a stored batch gets `key_mismatch`, like the batch of a slower relay.
+   * Stores the jobs together with the new position. In a refusal, `index` 0 means the position, and the rows count
+   * from 1.
+   *
+   * The position's message has no id. So if a stored batch is repeated, it gets `key_mismatch`, just like the batch
+   * of a relay that has lost a race.
    */
   async advance(rows: Row[]): Promise<void> {
     const [value, count] = [JSON.stringify({ rows: listed(rows) }), rows.length + 2];
@@ -121,10 +124,12 @@ export class Position {
   /** Returns whether a refusal only says that the cluster has had this job before. */
   async isDuplicate(row: Row, error: Refused): Promise<boolean> {
     if (error.code !== "id_conflict") return error.code === "already_stored";
-    // No other row has this id, so the job was stored, and cancelled during its delay.
+    // The id is the row's random token, so no other row has it. The conflict then means that this job was stored
+    // before, and was cancelled during its delay.
     if (row.id === row.token) return true;
     if (!DELAY.test(row.options)) return false;
-    // Ask for the existing job, because two otherwise equal jobs with a delay differ in their dates.
+    // Two equal jobs with a delay get different dates, so the cluster reports a conflict. Fetch the existing job, and
+    // compare the data here.
     try {
       const answer = await this.cluster.ask(line(["JOB", row.queue, row.id]), { reads: true, older: NO_OLDER_FORM });
       const text = answer.document<{ text?: string | null } | null>()?.text;

@@ -166,7 +166,8 @@ class Mover {
     const { database, cluster } = this;
     await cluster.ask("PING\n", { reads: true });
     const clusterId = cluster.id;
-    // This write also keeps a relay from serving a standby, where it could not delete a row.
+    // Claim the outbox for this cluster. The write also fails on a standby database, which is intended: a relay could
+    // not delete rows there.
     const claim = "update wiber_outbox_state set cluster = coalesce(cluster, ?) returning identity, cluster";
     let [state] = await run(database, claim, clusterId);
     if (!state) {
@@ -212,8 +213,8 @@ class Mover {
     for (const [queue, untilMs] of this.#held) if (untilMs <= performance.now()) this.#held.delete(queue);
     const queues = [...this.#held.keys()];
     const held = queues.length > 0 ? ` and queue not in (${queues.map(() => "?")})` : "";
-    // Hide the limit from the planner, so that it follows the index instead of sorting. The table's statistics never
-    // predict a backlog.
+    // Pass the limit as a subquery, so that the planner cannot see it and follows the index instead of sorting. The
+    // planner would choose badly, because the table's statistics never predict a backlog.
     const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit (select ${this.#limit})`;
     const size = "sum(length(body) + length(options) + length(terms)) over (order by seq)";
     const sized = `select *, ${size} as bytes, row_number() over (order by seq) as place from (${oldest}) oldest`;
@@ -223,8 +224,8 @@ class Mover {
       // Accept a string from SQLite, where a manual edit can store a text in this column.
       if (!types.isUint8Array(row.body) && !(typeof row.body === "string" && dialectOf(this.database) === "sqlite"))
         throw wrongAdapter("binary columns as a Buffer or Uint8Array");
-      // End the batch before this row if necessary: a batch cannot have an id twice, and an `--expect` does not see
-      // earlier jobs of the same batch.
+      // End the batch before this row if it repeats an id, has an `--expect`, or is malformed. A batch cannot have an
+      // id twice, and an `--expect` does not see earlier jobs of the same batch.
       if (at > 0 && (ids.has(row.id) || row.options.includes(" --expect") || !isSound(row))) {
         this.#limit = at;
         return rows.slice(0, at);

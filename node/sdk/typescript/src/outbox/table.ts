@@ -37,8 +37,8 @@ export async function createTable(database: Database): Promise<void> {
     for (const statement of schema("sqlite")) await run(database, statement);
     return;
   }
-  // Take a lock, and create the tables only if they are missing. In PostgreSQL, `if not exists` fails during a
-  // concurrent creation, and for an index it waits for all writers.
+  // Take a lock, and create the tables only if they are missing. PostgreSQL's `if not exists` is not enough: it fails
+  // during a concurrent creation, and for an index it waits for all writers.
   const lock = "perform pg_advisory_xact_lock(hashtext('wiber_outbox'))";
   const isMissing = "to_regclass('wiber_outbox') is null or to_regclass('wiber_outbox_state') is null";
   await run(database, `do $$ begin if ${isMissing} then ${lock}; ${schema().join("; ")}; end if; end $$`);
@@ -74,9 +74,10 @@ export async function renewIdentity(database: Database): Promise<void> {
 }
 
 /**
- * Lets the relays go on with a restored or new cluster, and returns the number of rows that they relay again. These are the
- * kept rows that were relayed `since` the restored moment; with `null`, no rows. If the outbox belongs to this cluster
- * already, nothing changes.
+ * Lets the relays go on with a restored or new cluster, and returns the number of rows that they relay again.
+ *
+ * `since` is the moment to which the cluster was restored. The kept rows that were relayed since then are relayed
+ * again; with `null`, no rows are. If the outbox belongs to this cluster already, nothing changes.
  */
 export async function resume(database: Database, since: Date | null, options: { client?: Client } = {}): Promise<number> {
   if (!(since === null || (since instanceof Date && Number.isFinite(since.getTime()))))

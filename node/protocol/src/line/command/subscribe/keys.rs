@@ -1,5 +1,5 @@
-//! `SUBSCRIBE` with `--key` or `--keys`, which delivers only some records of a topic. [`SubscribeCommand`] has no field for
-//! this, because programs build it with struct literals.
+//! `SUBSCRIBE` with `--key` or `--keys`, which delivers only some records of a topic. [`SubscribeCommand`] has no field
+//! for the keys, because a new field would break programs that build it with struct literals.
 
 use super::SubscribeCommand;
 use crate::{
@@ -66,8 +66,8 @@ pub struct KeySubscribeCommand<'a> {
 }
 
 impl<'a> KeySubscribeCommand<'a> {
-    /// Parses a line without its end. Returns `None` unless the line is a valid `SUBSCRIBE`. To get the error for such
-    /// a line, call [`crate::line::Command::parse`].
+    /// Parses a line without its end. Returns `None` unless the line is a valid `SUBSCRIBE`. To learn why a `SUBSCRIBE`
+    /// is invalid, call [`crate::line::Command::parse`].
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         Self::parse_with_deletions(line).map(|(command, _)| command)
     }
@@ -86,7 +86,8 @@ impl<'a> KeySubscribeCommand<'a> {
         self.write_with_deletions(false, out)
     }
 
-    /// Like [`Self::write`]. With `deletions`, asks for a `DELETED` line whenever a pattern loses unread records.
+    /// Like [`Self::write`]. With `deletions`, the command asks for a `DELETED` line whenever records that match the
+    /// pattern are deleted before the subscriber has read them.
     pub fn write_with_deletions(&self, deletions: bool, out: &mut Vec<u8>) -> Result<(), LineError> {
         if let Some(keys) = &self.keys {
             keys.check(&self.subscribe)?;

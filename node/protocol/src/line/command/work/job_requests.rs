@@ -97,8 +97,8 @@ pub enum JobRequest {
     Unwait {
         tag: u64,
     },
-    /// Takes the next job that has died without an answer from its worker. With `reported`, instead confirms that the
-    /// crash with this ticket was reported.
+    /// Claims the next crashed job: one that has died without an answer from its worker. With `reported`, claims
+    /// nothing, and confirms that the crash with this ticket was reported.
     Crashed {
         queue: String,
         reported: Option<u64>,
@@ -470,9 +470,9 @@ pub enum JobReply {
     Children(Option<ChildPage>),
     /// Whether the cluster knows the job. If so, the job has the signal now.
     Signalled(bool),
-    /// The end of the wait with this tag. The line is not an answer to a command, and can arrive between any two answers.
-    /// The record lacks the job's data, key and attempts. `None` means that the job is unknown to the cluster or has been
-    /// deleted.
+    /// The job of the wait with this tag has ended. The line is not an answer to a command, and can arrive between any
+    /// two answers. The job's details lack its data, key and attempts. `None` means that the job is unknown to the
+    /// cluster or has been deleted.
     #[serde(skip)]
     Ended(u64, Option<Box<JobRecord>>),
 }

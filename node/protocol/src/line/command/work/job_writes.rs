@@ -45,8 +45,8 @@ pub enum JobWrite<'a> {
     Enqueue(PublishCommand<'a>, JobOptions),
     Done(DoneCommand),
     Fail(FailCommand),
-    /// `STEP`. Parsing does not check the command's values, so that an invalid value does not force the node to close
-    /// the connection.
+    /// `STEP`. Parsing does not check the command's values; the caller checks them later. A parse error could force the
+    /// node to close the connection, and an invalid value should not do that.
     Step(StepCommand),
     /// `FAIL` with the name of the join whose children have caused the error. A retry of the job runs those children again.
     FailInJoin(FailCommand, String),
@@ -65,7 +65,8 @@ pub struct DoneCommand {
     pub content_type: Option<String>,
     /// Why the worker cannot send the result, such as a value that is no JSON.
     pub missing: Option<String>,
-    /// The number of messages that follow the result. If set, the command is a finish, and is answered like `BATCH --ack`.
+    /// The number of messages that follow the result. If set, these messages are stored together with the
+    /// acknowledgement (a *finish*), and the command is answered like `BATCH --ack`.
     pub with: Option<usize>,
 }
 
@@ -163,9 +164,9 @@ impl JobOptions {
 }
 
 impl FailCommand {
-    /// Returns this failure as an answer for the consumer group. The group's lists and dead letters keep only the part
-    /// of the error that has its cause: the end of a Python traceback, or the start of a JavaScript stack, which begins
-    /// with the error's kind.
+    /// Returns this failure as an answer for the consumer group. The group's lists and dead letters keep only a part of
+    /// the error, so this keeps the part that names the cause. For a Python traceback, that is the end. For a
+    /// JavaScript stack, which begins with the error's kind, it is the start.
     pub fn verdict(&self) -> Verdict {
         let is_stack = self
             .kind
@@ -187,10 +188,12 @@ impl FailCommand {
 }
 
 impl<'a> JobWrite<'a> {
-    /// Parses a line without its end. Returns `None` for another verb. The error of a `FAIL` has no `body_bytes` and no body.
+    /// Parses a line without its end. Returns `None` for another verb. A `FAIL` has no body, so its parse error has no
+    /// `body_bytes`.
     pub fn parse(line: &'a [u8]) -> Option<Result<Self, PublishError>> {
         let chunk = line.utf8_chunks().next()?;
-        // Even if the line is not valid UTF-8, its body must be skipped.
+        // Parse the valid prefix even if the line is not valid UTF-8, because the caller needs the body's size to skip
+        // the body.
         let is_text = chunk.invalid().is_empty();
         Some(match next_word(chunk.valid()) {
             ("ENQUEUE", rest) => with_body(rest, USAGE_ENQUEUE, |queue, bytes, rest| {

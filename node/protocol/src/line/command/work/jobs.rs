@@ -1,5 +1,5 @@
 //! The commands for queues, and for an operator's actions on jobs. They are not variants of [`crate::line::Command`],
-//! because programs match that type exhaustively.
+//! because a new variant would break programs that match that type exhaustively.
 
 use super::{
     super::{

@@ -1,4 +1,6 @@
-"""Creates the outbox also while it is turned off, because a migration does not run again when a setting changes."""
+"""Creates the outbox's tables, even if the outbox is turned off. The migration would not run again when someone
+turns the outbox on later.
+"""
 
 from typing import Any
 
