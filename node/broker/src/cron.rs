@@ -161,8 +161,9 @@ impl Cron {
         }
     }
 
-    /// Corrects a run that was planned for `second` under different time zone rules. Returns the run nearest to
-    /// `second` under this node's rules, considering only runs after `past`.
+    /// Corrects the time of a run after the time zone's rules have changed. `second` is the time that was planned under
+    /// the other rules. Returns the run that is nearest to `second` under this node's rules. Runs at or before `past`
+    /// are not considered.
     pub(crate) fn nearest(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
         let start = past.max(second - (later - second).min(LARGEST_SHIFT));

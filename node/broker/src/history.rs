@@ -219,9 +219,9 @@ impl PeerCheck for Histories {
 
     /// Returns the reason to exchange no Raft messages with `peer`, if any.
     ///
-    /// A node that was outvoted in a conflict between logs refuses all peers. Any other node refuses only the peers
-    /// whose logs differ from its own. So each side keeps working while the conflict is undecided. The conflict is then
-    /// decided by the members whose logs contradict neither side.
+    /// If the majority has a different committed log than this node, this node refuses all peers. Otherwise it refuses
+    /// only the peers whose logs differ from its own. So while neither side of a conflict has a majority, both sides
+    /// keep talking to the members whose logs contradict neither side. Those members then decide the conflict.
     fn refusal(&self, peer: RaftId) -> Option<String> {
         if let Some(conclusion) = &*self.conclusion.read()
             && conclusion.is_outvoted()

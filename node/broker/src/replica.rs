@@ -177,8 +177,8 @@ impl Replica {
         self.log_format.current() < 3 && !self.log_format.is_new()
     }
 
-    /// Returns whether the log already has at least `format`, or can switch to it. It can if the cluster is new, or if
-    /// every member is known to support `format`.
+    /// Returns whether the log format `format` can be used. That is so if the log already has this format or a newer
+    /// one, if the cluster is new, or if every member is known to support `format`.
     pub(crate) fn can_use_format(&self, format: u32) -> bool {
         self.log_format.current() >= format
             || self.log_format.is_new()

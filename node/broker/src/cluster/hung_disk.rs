@@ -140,8 +140,9 @@ async fn await_successors(replica: &Replica) {
             needed_at = replica.ran();
         } else if committed > replica.log.log().flushed_index() || replica.ran() >= needed_at + NOTICED_BY_ALL
         {
-            // The disks of the other nodes work. Either they have committed an entry that this node has not flushed, or
-            // `NOTICED_BY_ALL` has passed and a majority still reports no stall.
+            // Return, because the disks of the other nodes work. There are two proofs. If an entry is committed that
+            // this node has not flushed, the other nodes must have flushed it. And if a majority still reports no stall
+            // after `NOTICED_BY_ALL`, those nodes have had enough time to notice one.
             return;
         }
         replica.await_period(PERIOD).await;

@@ -88,8 +88,9 @@ pub fn force(
         .collect();
     let founding_index = identity.continued_log.map(|log| log.founding_entry.index);
     let other_entry = given_up.filter(|from| Some(*from) != founding_index);
-    // Treat giving up another entry as a new request only if `--prepare` is set too. Other options may be left over in
-    // a service's command line, but `--prepare` never is.
+    // If an earlier start has already forced a new cluster, the options may merely be left over in a service's command
+    // line. `--prepare` is never left over there. So `--give-up-entry` for another entry counts as a new request only
+    // together with `--prepare`.
     let is_new_request = only_prepares && other_entry.is_some();
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
@@ -113,8 +114,8 @@ pub fn force(
         return Ok(identity);
     }
     if let Some(from) = given_up.filter(|_| !is_cut) {
-        // Fail if the entry to give up is the new cluster's founding entry: the operator has probably repeated the
-        // command. Running it again would delete everything that the new cluster has stored.
+        // Fail if the entry to give up is the first entry of the already forced cluster. The operator has probably
+        // repeated the earlier command. Giving up that entry would delete everything that the new cluster has stored.
         if other_entry.is_none() {
             bail!(
                 "--give-up-entry: cluster {old_cluster} begins with entry {from}, so the former entry {from} is already \

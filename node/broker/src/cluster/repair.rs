@@ -95,7 +95,8 @@ fn describe(entries: &Range<u64>) -> String {
 /// Why a range of damaged log entries could not be repaired.
 struct Unrepaired {
     reason: String,
-    /// Whether this leader's damage blocks all commits, although the other nodes could elect a leader without it.
+    /// Whether this node is the leader and can commit nothing because of the damage, while the other nodes could elect
+    /// a new leader among themselves.
     blocks_cluster: bool,
 }
 
@@ -209,9 +210,9 @@ async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unr
     }
 }
 
-/// Returns whether this leader blocks all commits because it cannot read the entries in `gap`, while the other voters
-/// could elect another leader. `silent` names the members that did not answer. All other members have answered that
-/// they lack the entries.
+/// Returns whether this node is a leader that blocks all commits, and that the other voters could replace. That is the
+/// case if the unreadable entries in `gap` are uncommitted, and a majority of the voters has answered that it lacks
+/// them. `silent` names the members that did not answer. All other members count as lacking the entries.
 fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
     let entries = gap.entries();
     let is_stuck = replica.raft.state(|state| {

@@ -20,8 +20,8 @@ const CYCLES: [(&str, &str, usize); 6] = [
     ("day", "week", 7),
 ];
 const MONTH_DAYS: [usize; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-/// The warning threshold for a step such as `*/45`. A step restarts in each cycle, so it can run more often than a true
-/// interval of that length. 110 allows 10% more runs without a warning.
+/// A step such as `*/45` in the minute field restarts each hour, so it runs at :00 and :45, more often than every 45
+/// minutes. The step gets a warning if its runs exceed this percentage of the runs of a true interval.
 const MOST_RUNS_PERCENT: usize = 110;
 
 /// Returns a warning if a schedule's cron `expression` probably does not do what its author meant.
@@ -61,8 +61,9 @@ fn of_other_dialect(written: &[&str], words: &[&str]) -> Option<String> {
             "? in the {name} matches every {name}; write the {name} that you want, or *"
         ));
     }
-    // A `?` suggests an expression from Quartz or AWS, which number the weekdays differently from Wiber. But Spring
-    // also uses `?`, with Wiber's numbering. So do not warn about the weekdays `0` and `1-5`, which suggest Spring.
+    // Warn about weekday numbers next to a `?`. The `?` suggests an expression from Quartz or AWS, where 1 is Sunday,
+    // while in Wiber 1 is Monday. But Spring also uses `?`, and numbers the days as Wiber does. So do not warn if the
+    // field contains `0` or is `1-5`, which suggests Spring.
     let (days, named) = (words[WEEKDAY], aws::named_days(words[WEEKDAY]));
     (words[DATE] == "?" && named != days && days != "1-5" && days != "1-7" && !days.contains('0')).then(|| {
         format!(

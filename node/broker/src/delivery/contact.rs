@@ -53,8 +53,9 @@ impl SignsOfLife {
         (self.heard, self.reached) = (Some(now), self.sent);
     }
 
-    /// Counts a pinging worker's answer to a job as a sign of life. Answers arrive on other connections, so they are
-    /// detected in the group's state: a delivery has ended, and none has timed out.
+    /// For a worker that sends `PING`, counts an answer to a job as a sign of life. Answers arrive on other
+    /// connections, so this function infers them from the member's counters in `ended`. If a delivery has ended since
+    /// the last call and none has timed out, the worker must have answered.
     fn follow_answers(&mut self, ended: EndedDeliveries, now: Instant) {
         let before = std::mem::replace(&mut self.ended, ended);
         if self.heartbeat_kind == HeartbeatKind::Pings && ended.0 != before.0 && ended.1 == before.1 {

@@ -66,8 +66,8 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
             .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
-    // On a full disk, write only the dead letters of queues. A dead letter of any other group would be refused, and the
-    // whole commit with it.
+    // On a full disk, write only the dead letters of queues. Any other dead letter would be refused, and that would
+    // fail the whole commit, including the dead letters of queues.
     keys.filter(|(_, key)| !paused.contains_key(key) && (!is_full || state.deletes_consumed(&key.topic)))
         .flat_map(of_key)
         .take(LETTERS_AT_ONCE)

@@ -60,8 +60,8 @@ fn describe(job: &mut ListedJob, key: &Key, record: Option<&Record>, find: Optio
 fn describe_letter(job: &mut ListedJob, dead: Committed, key: &Key) -> Option<Record> {
     let header = |name| letter::header(&dead.record, name);
     job.error = header("dead-error").map(str::to_owned);
-    // Show only known reasons. Anybody may publish to a dead-letter topic, and the reason is visible to users who may not
-    // read messages.
+    // Show the `dead-reason` header only if it has one of the known values. Any publisher can write arbitrary text into
+    // that header, and the reason is shown even to users who may not read messages.
     let is_known = |reason: &&str| ["ack_timeout", "nack", "reject", "member_left"].contains(reason);
     job.reason = Some(
         header("dead-reason")
@@ -130,8 +130,8 @@ impl Replica {
             let note_of = |job: &ListedJob| {
                 matches!(job.state, JobState::Retrying | JobState::Dead).then_some(())?;
                 let view = self.state.read().job_at(queue, serial_at(job.offset), 0)?;
-                // Use the card's error only if the card has the listed job's id. A dead letter may come from a deleted
-                // topic of the same name, and its offset then belongs to a different job.
+                // Use the error of the job found at this offset only if that job has the listed job's id. A dead letter
+                // may come from a deleted topic of the same name, and its offset then belongs to a different job.
                 view.errors
                     .last()?
                     .filter(|_| job.id.as_ref() == Some(&view.details.id))

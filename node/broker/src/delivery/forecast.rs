@@ -60,7 +60,9 @@ impl DeliveryForecast {
         mut changed: watch::Receiver<u64>,
         longest: Duration,
     ) {
-        // An idle consumer with filters needs to wake only for matching keys and for its own requests.
+        // If the consumer is idle and has filters, wake only for matching keys and for the consumer's own requests,
+        // instead of for every change of the topic. Keep the original `changed` if it has already fired, so that this
+        // change is not missed.
         let narrow = (self.idle.as_ref()).map(|definition| replica.watch_subjects(key, &definition.filters));
         if let Some(narrow) = &narrow
             && matches!(changed.has_changed(), Ok(false))

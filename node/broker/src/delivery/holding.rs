@@ -21,8 +21,8 @@ use wiber_state::{Consumer, Grant, Holder, Key, State};
 use super::{contact::WorkerContact, jobs::JobReader};
 use crate::{applied::local_members::LocalMember, replica::Replica};
 
-/// The number of checks per acknowledgement timeout. A job's deadline is extended only at every second check, so a job
-/// that finishes quickly needs no log entry for an extension.
+/// How many times the task checks the jobs' deadlines within one acknowledgement timeout. A job's deadline is extended
+/// only at every second check, so a job that finishes quickly needs no log entry for an extension.
 const LOOKS_PER_TIMEOUT: u32 = 6;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// A job counts as late if it has not reached its worker within the group's acknowledgement timeout. For this check,
@@ -93,8 +93,8 @@ impl DeadlineExtender {
             JobReader::new(&self.replica, &self.key, group.id),
             std::mem::take(&mut seen.jobs),
         );
-        // Also extend at once if one of the member's jobs has timed out. The member then gets no new jobs until it
-        // answers, and an extension counts as an answer.
+        // Also extend at once if one of the member's jobs has timed out. After a timeout, the group gives the member no
+        // new jobs until the member answers. An extension counts as such an answer, so deliveries resume.
         let is_urgent = is_retimed || member.is_silent();
         let mut actions = Vec::new();
         for grant in group.handouts(member, 0) {

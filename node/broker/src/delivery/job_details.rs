@@ -113,8 +113,8 @@ impl Replica {
             self.add_facts(&mut view, data.as_ref());
             let result = match view.result {
                 StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => record_at(&notes, offset),
-                // Check that the result's key is the job's id. The topic may have restarted at offset 1, so the offset
-                // could belong to another job's result.
+                // Check that the result's key is the job's id. The topic of results may have restarted at offset 1
+                // since the job ended, so the offset could now hold another job's result.
                 StoredResult::Released(offset) => record_at(&results, offset).filter(|found| {
                     view.details.id.is_empty() || found.extras().key.as_ref() == Some(&view.details.id)
                 }),
@@ -209,8 +209,8 @@ fn preview(bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// Returns whether a header is listed among the producer's own headers. Two kinds are hidden: headers that the job
-/// record shows as separate fields, and a result TTL with the default value.
+/// Returns whether to list a header among the producer's own headers. Two kinds are left out: headers that the job's
+/// details show as separate fields, and a result TTL with the default value.
 fn is_producers((name, value): &(String, String)) -> bool {
     match name.as_str() {
         HEADER_JOB_NAME | HEADER_MAX_DELIVERIES | HEADER_CONTENT_TYPE => false,
@@ -252,9 +252,9 @@ impl LoadedJob {
         if let Some(Some(note)) = self.errors.last() {
             let kind = header(note, HEADER_ERROR_KIND);
             listed.cause = Some(error_headline(&String::from_utf8_lossy(&note.body), kind));
-            // The failure reason may be missing if the job's full error is stored as a separate record (a note),
-            // because its dead letter is then not read. Only a worker's answer stores such a note, so the reason must
-            // be `nack` or `reject`.
+            // Infer the failure reason if it is missing. The reason normally comes from the dead letter, but the letter
+            // is not read if the job's full error is stored in a record of its own (a note). Only a worker's answer
+            // stores such a note, so the reason must be `nack` or `reject`.
             listed
                 .reason
                 .get_or_insert_with(|| match record.attempts.last().and_then(|last| last.outcome) {
@@ -271,7 +271,8 @@ impl LoadedJob {
         match (&self.result, self.view.result) {
             _ if self.view.details.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
-            // A job without an end time is known only from its group's state, which does not track results.
+            // If the job has no end time, all that is known about it comes from its group's state. That state does not
+            // track results, so the result was never recorded.
             (None, StoredResult::None) if self.view.details.ended_ms.is_none() => Some(UNRECORDED),
             (None, StoredResult::None) => (self.view.keep_result_ms == 0).then_some(NOT_ASKED),
             (None, StoredResult::NoRoom) => Some(NO_ROOM),

@@ -100,8 +100,9 @@ impl JobReader {
             );
             let marks = read.iter().map(|grant| {
                 let most = group.and_then(|group| group.max_attempts(grant.offset));
-                // If the job has ended meanwhile, the group no longer knows whether the job has steps. Assume that it
-                // has: the worker then asks for the steps, and that request is refused because the job has ended.
+                // If the job has ended since it was delivered, the group no longer knows whether it has steps. Assume
+                // that it has steps. This is harmless: the worker asks for the steps, and is refused because the job
+                // has ended.
                 let has_steps = may_have_steps
                     && group.is_none_or(|group| {
                         group.attempts(grant.offset) == 0 || group.has_steps(grant.offset)

@@ -44,8 +44,8 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
         Some(key.topic.to_string()),
         Some(key.listed_name()),
         Some(due_letter.offset.to_string()),
-        // Report at least 1 attempt. `attempts` can be 0 if the attempt was not counted because of a full disk, and the
-        // worker then rejected the record.
+        // Report at least 1 attempt. `attempts` can be 0 although a worker has rejected the record, because an attempt
+        // may go uncounted on a full disk.
         Some(due_letter.attempts.max(1).to_string()),
         Some(Failure::reason(due_letter.failure).to_owned()),
         Some(original.id.clone()),

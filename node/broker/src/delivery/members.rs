@@ -23,8 +23,9 @@ use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
 
-/// The pause before a record's last attempt is sent. A member may leave as soon as its previous acknowledgement is
-/// confirmed. Without the pause, the record could go to that member and become a dead letter without being processed.
+/// The pause before a record is sent for its last attempt. A member may leave as soon as its previous acknowledgement
+/// is confirmed, and the pause gives it time to do so. A record sent to a leaving member would use up its last attempt,
+/// and become a dead letter without being processed.
 const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
 /// How long a member pauses after an unreadable record. Before log format 4, the record is redelivered at once, so the
 /// member would otherwise retry in a tight loop.
@@ -161,8 +162,9 @@ impl Membership {
         self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
         let untaken = self.answers(&Verdict::Unsent, |delivery| delivery > self.taken);
-        // Queue the drain, which stops further deliveries, after the returned records. Before log format 4, each
-        // returned record lets the member receive another record, which would undo an earlier drain.
+        // Queue the `Drain`, which stops further deliveries, after the actions that give the records back. The order
+        // matters before log format 4: each record that is given back lets the member receive one more, which would
+        // undo a `Drain` queued earlier.
         let drain = WorkAction::Drain { token: self.token };
         self.replica
             .local_members
@@ -295,9 +297,9 @@ impl Feed {
 
     /// Reads the next records, up to about `max_bytes`. The result may be empty.
     ///
-    /// Any error except [`FetchError::Incomplete`] ends the membership. The error is blamed on this node, not on a job.
-    /// An unreadable record causes an error only if the member can move to another node: the cluster must have other
-    /// nodes, and the member must have no running job.
+    /// Any error except [`FetchError::Incomplete`] ends the membership, and counts as a fault of this node rather than
+    /// of a job. An unreadable record causes an error only if the member can move to another node. That requires that
+    /// the cluster has other nodes, and that the member is running no job.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();

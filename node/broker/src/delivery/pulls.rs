@@ -76,8 +76,10 @@ impl Pulled {
     }
 
     /// Waits until this node has applied the committed pull, and reads its records. Returns whether any record was
-    /// read. Fails if all records are unreadable, except in a single-node cluster: there, unreadable records are
-    /// deferred instead, if the log format supports that.
+    /// read.
+    ///
+    /// If all records are unreadable, fails so that the client can try another node. A single-node cluster instead
+    /// defers the unreadable records and returns false, if its log format supports deferring.
     pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
         let (replica, key, token) = (&*self.replica, &self.key, self.token);
         let granted = || {
@@ -141,8 +143,8 @@ impl Replica {
     ) -> Result<Option<DeliveryForecast>, GroupRefusal> {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
-            // The group may still be stored in `state.groups`, as before log format 3. In that case, report no
-            // obstacle: committing the pull switches the log format, and the switch converts the group.
+            // A group from before log format 3 is still stored in `state.groups`. For such a group, return `None` so
+            // that the pull is committed. The commit switches to the newer log format, which converts the group.
             let old = state.groups.get(&key.topic, &key.name);
             return old
                 .map(|_| None)

@@ -148,8 +148,8 @@ pub(crate) struct ResultFeed {
     id: String,
     listener: Listener,
     signal: Option<Signal>,
-    /// The serial of a job whose result must not be sent. Either that result was already sent, or the subscription
-    /// wants only new records and the result is older.
+    /// The serial of a job whose result this feed must skip. Either the feed has already sent that result, or the
+    /// result existed before a subscription that wants only new records.
     passed: Option<u64>,
 }
 

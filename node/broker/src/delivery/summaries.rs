@@ -128,7 +128,8 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
     Some(Row { key, line, backlog })
 }
 
-/// Returns the consumer's `Backlog` with a count of 0. The caller does the counting, starting at the offset in `first`.
+/// Prepares the consumer's `Backlog` for counting. Its `count` is 0, and its `first` is the offset at which the caller
+/// must start to count. `known` is the backlog from the previous summary.
 fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
     // Reuse the position of the earlier search only if the consumer has not been changed or moved back since.
     let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();

@@ -1,9 +1,10 @@
 //! Removes the group members that have no working connection, so that their records go to other members.
 //!
 //! - The leader removes the members of a node that is lost or does not keep up.
-//! - On a full disk, only the workers of queues can answer, and only while the reserve has room. The leader removes any
-//!   other holder just before its deadline, and refunds that holder's attempts. Before log format 4, the leader instead
-//!   removes a member after a timeout, so that the member uses up no further attempts.
+//! - On a full disk, only the workers of queues can acknowledge records, and only while the disk reserve has room. Any
+//!   other member or pull would time out through no fault of its own. So the leader removes it just before its
+//!   deadline, and does not count its attempts. Before log format 4, the leader instead removes a member after its
+//!   first timeout, so that the member uses up no further attempts.
 //! - Each node removes the members that are left over from before its restart.
 //! - A node that cannot keep up ends its memberships, so that the clients join at another node.
 
@@ -115,7 +116,8 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
     // Declare other nodes lost only if a majority has recently confirmed this leader. To a frozen or isolated leader,
-    // all other nodes look lost. It would propose to remove their group members, and the next leader would commit that.
+    // all other nodes look lost. Such a leader would append entries that remove those nodes' group members, and the
+    // next leader could inherit and commit these entries.
     let confirmed = replica
         .raft
         .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));

@@ -45,8 +45,9 @@ impl Histories {
     }
 
     /// Returns a sample of the log indexes up to `last`. If the hashes of two logs cannot be compared, the nodes
-    /// compare the entries at these indexes instead. The first entries of the last term are included, because their
-    /// marks remain available after the entries are deleted.
+    /// compare the entries at these indexes instead. The sample includes the first entries of the last term. A node
+    /// keeps the marks (fingerprints) of each term's first entries, so these can be compared even after they are
+    /// deleted.
     pub(crate) fn comparable(&self, last: u64) -> Vec<u64> {
         let mut at = samples(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {

@@ -126,7 +126,8 @@ impl Marks {
         let runs = log.terms(self.end_index, last + 1);
         let ends = runs.iter().skip(1).map(|(start, _)| *start).chain([last + 1]);
         for ((start, term), end) in runs.iter().copied().zip(ends) {
-            // Look for the term's start among the saved marks, because its first entries may have been deleted earlier.
+            // Only the first `MARKS_PER_TERM` entries of a term get a mark, so find where the term began. If an earlier
+            // deletion has removed its first entries, the term's oldest saved mark gives that index.
             let known = self.known.iter().rev().take_while(|mark| mark.term == term);
             let term_start = known.last().map_or(start, |mark| mark.index);
             for index in start..end.min(term_start + u64::from(MARKS_PER_TERM)) {

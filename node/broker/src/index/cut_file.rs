@@ -140,9 +140,9 @@ impl Index {
         };
         let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid)?, bytes.len());
         let mut known = KnownCut::new(checkpoint, bytes);
-        // If the snapshot was read from the spare file, leave that file alone: it is the only intact copy until the
-        // scrubber repairs the main file. Otherwise keep the spare file only if the snapshot is large and the checksums
-        // match.
+        // Decide what happens to the spare file. If the snapshot was read from it, leave it alone: it is the only
+        // intact copy until the scrubber repairs the main file. Otherwise keep it only if the snapshot is too large for
+        // a spare copy in memory and the spare file's checksum matches the snapshot's.
         if path != spare {
             if size > self.max_spare_bytes && self.stored_checksum(&spare).ok() == Some(known.checksum) {
                 known.spare = None;

@@ -20,8 +20,8 @@ use wiber_folder::atomic_file::at;
 pub(crate) use self::form::{Draft, Locator, Row, TopicHash};
 use super::{Damage, Index, not_found};
 
-/// The suffix makes a locator look like a temporary file, which releases without locators delete at startup. So after a
-/// downgrade, no locator outlives its records.
+/// The suffix makes a locator look like a temporary file. A release that does not know locators deletes temporary files
+/// at startup. So after a downgrade, no stale locator remains for records that the older release deletes.
 const SUFFIX: &str = ".locator.tmp";
 
 /// The headers of the usable locator files, which store the position of each record in the log. Each file covers a

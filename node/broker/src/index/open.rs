@@ -104,8 +104,9 @@ pub(crate) fn open(
     *index.writing.get_mut() = written;
     if let Some(at) = state.upkeep.cut {
         // Repeat the last cut (the deletion of the log's start), because the node may have stopped in the middle of it.
-        // The cut normally waits for `cut_entry`, the log entry that ordered it. Skip that wait if the cut's snapshot
-        // is already on disk: a node that received the snapshot from another node may not have the entry.
+        // A cut normally waits until `cut_entry`, the log entry that ordered it, is on disk. Do not wait if the cut's
+        // snapshot is already on disk. The snapshot may have come from another node, and this node's log may then lack
+        // `cut_entry`.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
         state.index.resume(Job::Cut {
             at,

@@ -65,9 +65,10 @@ impl Index {
         needed_bytes
     }
 
-    /// Returns how many bytes the log's reserve must lend if snapshots grow to `size_bytes`. The result is `(for the
-    /// next snapshot, extra for later snapshots)`. A snapshot is written before its predecessor is deleted, so the disk
-    /// needs room for two.
+    /// Returns how many bytes of reserved space are missing if snapshots grow to `size_bytes`. The log's reserve would
+    /// have to lend these bytes. The result is `(missing for the next snapshot, additionally missing for later
+    /// snapshots)`. Later snapshots need more, because each is written before its predecessor is deleted, so the disk
+    /// must hold two of the new size.
     pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
         let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
         let for_next = lacking(size_bytes);

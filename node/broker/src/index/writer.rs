@@ -105,7 +105,8 @@ impl IndexWriter {
             self.cut.send_replace(Some(*at));
         }
         self.state.write().index.job_done(job);
-        // Only a saved segment proves that the disk has free space again. A retention cut uses reserved space.
+        // Resume writes only after a segment was saved, which proves that the disk has free space again. A successful
+        // cut proves nothing, because it writes into reserved space.
         if matches!(job, Job::Save(_)) {
             self.resume_writes();
         }

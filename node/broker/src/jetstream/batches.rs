@@ -149,8 +149,9 @@ impl Batches {
             (all + batch.bytes, bodies + batch.body_bytes)
         });
         require_with(
-            // Headers have a limit of their own: a record may store them twice, parsed and raw, and the whole batch
-            // must fit into one log entry.
+            // Check the bodies, the rest (`all - bodies`, mostly headers), and the total. Headers need a limit of their
+            // own, because a record may store them twice, parsed and raw, and the whole batch must fit into one log
+            // entry.
             bodies <= max_body_bytes && all - bodies <= MAX_BYTES && all <= max_body_bytes + MAX_HEADER_BYTES,
             (400, 10199),
             format_args!(

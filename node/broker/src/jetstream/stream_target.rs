@@ -111,9 +111,9 @@ impl Target {
     /// later, when the record is applied.
     pub(crate) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
         rights.check_topic(TopicRight::Publish, &self.name)?;
-        // A subject that ends in `>` needs a second rights check, as a pattern. As plain text, the subject `a.>` is
-        // covered by a right to `a.*`. But an expectation treats `a.>` as a wildcard, which also matches subjects
-        // outside that right.
+        // If the subject ends in `>`, check the rights again, this time with the subject as a pattern. Taken literally,
+        // `a.>` has two parts, so a right to `a.*` covers it. But an expectation (a `Nats-Expected-*` header) treats
+        // `a.>` as a wildcard. The wildcard also matches `a.b.c`, which that right does not cover.
         if draft.subject.ends_with('>') {
             rights.check_in_stream(
                 SubjectUse::publish(&self.name, Some(&draft.subject)),
@@ -253,8 +253,9 @@ impl Target {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             self.require_ttl()?;
-            // If the message's TTL is shorter than the TTL of the stream's delete markers, use the markers' TTL. A
-            // watcher then has time to see the message, even if no marker follows it.
+            // If the message's TTL is shorter than the TTL of the stream's delete markers, raise it to the markers'
+            // TTL. A message may expire without leaving a marker, so it must itself stay long enough for a watcher to
+            // see it.
             if let Some(least) = self
                 .config
                 .marker_seconds()

@@ -286,8 +286,9 @@ impl RatesAndTimers {
         self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
         self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
         self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
-        // The three timers restart while no progress can be expected. They also restart if the group had no open job in
-        // the previous round (`oldest` is `None`), because its jobs may have arrived only just now.
+        // Restart all three timers if no progress can be expected: the group is paused, no leader is known, or no job
+        // is open. Also restart them if no job was open in the previous round (`oldest` is `None`), because the jobs
+        // may have arrived only just now. In addition, each timer restarts when the thing that it waits for happens.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
             (&mut self.stalled_since, rests || new.done + new.slept > 0),
@@ -324,8 +325,10 @@ impl RatesAndTimers {
                 earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms(last, now)) / 4),
             ));
         }
-        // Decide whether the streak of failures continues. Dead jobs count too, because a group whose jobs all die at
-        // their first attempt never has an open job that has failed.
+        // The streak of failures continues while a failed job is still open, or while the last failure is recent. It
+        // also continues if the group has dead jobs and is still running or failing jobs. Without that last rule, a
+        // group whose jobs all die at their first attempt would be missed, because it never has an open job that has
+        // failed.
         let goes_on = has_failed_job(facts)
             || self.has_failed_within(self.calm_ms(), now)
             || (facts.counts.dead > 0 && (facts.counts.running > 0 || self.has_failed_within(LONG_MS, now)));
@@ -416,8 +419,8 @@ impl RatesAndTimers {
             .oldest
             .and_then(|(_, age_ms, is_read)| is_read.then_some(age_ms));
         let is_deferred = matches!(facts.held_by, Some(LaneWait::Deferred | LaneWait::LaneDeferred));
-        // Waiting jobs are expected under a rate limit, so a rate-limited group has a problem only if its backlog
-        // grows.
+        // Waiting jobs are expected under a rate limit. So a recently rate-limited group does not count as behind,
+        // unless its backlog has grown by more than 10 %.
         let is_paced = self.rate_limited_at.is_some_and(|at| ms(at, now) < PATIENCE_MS)
             && counts.waiting <= self.initial_backlog + self.initial_backlog.div_ceil(10);
         let is_behind = !(is_explained || stands || is_deferred || is_paced)

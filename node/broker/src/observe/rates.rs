@@ -18,8 +18,9 @@ use crate::clock::Clock;
 
 /// The length of a window, in microseconds.
 const WINDOW_US: u64 = 10_000_000;
-/// Maximum number of topics that are counted in one window. Further topics show the rate 0. Busy topics are still
-/// counted, because they are written early in each window.
+/// Maximum number of topics that are counted in one window. The first topics that are written in a window take these
+/// places, and further topics show the rate 0. A busy topic still gets a place, because it is written soon after the
+/// window begins.
 const MAX_TOPICS: usize = 50_000;
 
 /// A number of records, and the total size of their bodies.

@@ -214,7 +214,8 @@ impl Seen {
         let stands = (line.next_offset, good_runs) == (self.next_offset, self.good_runs)
             && lag >= self.lag
             && lag > sample.pending;
-        // The count of lost jobs can fall, because it restarts when the group is moved to another offset.
+        // Compute the new losses since the previous sample. If the count has fallen, it was reset because the group was
+        // moved to another offset. All losses that it now counts are then new.
         let (more_lost, were_lost) = match sample.facts.counts.lost.checked_sub(self.lost) {
             Some(more) => (more, self.newly_lost),
             None => (sample.facts.counts.lost, 0),

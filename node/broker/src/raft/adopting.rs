@@ -35,8 +35,8 @@ pub(crate) async fn adopt_snapshot(
         }
         run(|done| log.truncate_after(at.index.checked_sub(1), done)).await?;
     }
-    // Raise the term of the stored vote to `at.term`, because no log entry may have a higher term than the vote. The
-    // node votes for itself, so that it makes no promise to another node.
+    // Raise the term of the stored vote to `at.term`, because no log entry may have a higher term than the vote. A vote
+    // must name a candidate. Name this node, so that the vote promises nothing to another node.
     if recovered.vote.as_deref().map_or(0, term_of_vote) < at.term {
         let vote = encode_vote(&convert::vote(Vote {
             term: at.term,

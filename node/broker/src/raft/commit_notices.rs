@@ -14,8 +14,9 @@ use tokio::time::Instant;
 /// The longest time for which a commit notice (an empty append with the new commit index) is delayed. The timer may add
 /// another millisecond.
 const MAX_WAIT: Duration = Duration::from_millis(1);
-/// Delaying starts after this many consecutive commit notices were each closely followed by an append. If the delays
-/// then save fewer than `SHORTEST_STREAK` notices, the required streak doubles, up to [`LONGEST_STREAK`].
+/// A commit notice is delayed only after a *streak*: this many consecutive notices that were each closely followed by
+/// an append. If the delaying then ends before it has saved `SHORTEST_STREAK` notices, it was not worthwhile. The
+/// streak that is needed next time then doubles, up to [`LONGEST_STREAK`].
 const SHORTEST_STREAK: u32 = 4;
 const LONGEST_STREAK: u32 = 1_024;
 

@@ -15,18 +15,20 @@ use super::{
     log_store::{encode_vote, stored, term_of_vote},
 };
 
-/// Writes the first entry into the empty log of a founding member. Every founding member writes the same entry.
+/// Writes the first entry, which lists the members, into the empty log of a founding member. Every founding member
+/// writes the same entry.
 ///
-/// This happens before the engine starts, because the engine refuses to write that entry once the node has voted. If the
-/// candidate then failed, its voters would know no members, and could never stand for election.
+/// This must happen before the engine starts, because the engine refuses to write that entry once the node has voted. A
+/// node that voted first would have to get the entry from the candidate. If that candidate failed, the node would know
+/// no members, and could never stand for election.
 pub(crate) fn found(
     log: &Log,
     recovered: &mut Recovered,
     own: RaftId,
     founding: &Membership,
 ) -> io::Result<()> {
-    // Do not write the founding entry again if damage has emptied the log, because the lost entries may have changed
-    // the membership since.
+    // Do not write the founding entry if the log is empty only because damage has destroyed its entries. The lost
+    // entries may have changed the membership, and the founding entry would bring the outdated membership back.
     let has_forgotten = recovered.lost.is_some() && recovered.vote.as_deref().map_or(0, term_of_vote) > 0;
     if log.last().is_some() || has_forgotten || !founding.members.contains_key(&own) {
         return Ok(());

@@ -49,8 +49,9 @@ use crate::{observe::trace::Trace, platform::runtime, rpc::names::Names};
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of the log entries that are read at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
-/// `entries_stream` yields at most this many entries: the last ones of the requested range. That is enough, because the
-/// engine needs only the last entry and the entries whose proposers wait for a result.
+/// `entries_stream` yields at most this many entries: the last ones of the requested range. The state machine reads the
+/// earlier entries from the log by itself. The engine needs only the last entry and the entries whose proposers wait
+/// for a result.
 pub(super) const NAMED_ENTRIES: u64 = 4096;
 /// How often an append checks whether the writer has emptied its queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(2);
@@ -74,9 +75,10 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
-    /// The log index from which cleaning's chunks (copies of live records) count as temporary disk use. For these
-    /// chunks, this node's log also holds the original records, which a later cut frees. Earlier chunks copy records
-    /// from before the snapshot. This node does not store those originals, so a cut has nothing to free.
+    /// Chunks at or after this log index count as temporary disk use. A *chunk* is an entry into which cleaning has
+    /// copied live records. For these chunks, this node's log also holds the original records, and a later cut frees
+    /// their space. Earlier chunks do not count: their originals lie before the snapshot, so this node does not store
+    /// them, and a cut has nothing to free.
     own_copies_from: RwLock<u64>,
 }
 
@@ -176,8 +178,8 @@ impl LogStore {
         *committed = applied.map(convert::log_id).max(*committed);
     }
 
-    /// Sets `own_copies_from` to `cut_entry`, after the state was restored. `cut_entry` is the index of the latest
-    /// entry that the restored state knows to have cut the log.
+    /// Sets `own_copies_from` after the state was restored. `cut_entry` comes from that state: it is the index of the
+    /// latest entry that ordered a cut (a deletion of the log's start).
     pub(crate) fn note_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }
@@ -266,9 +268,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
-    /// Returns the log id of the last entry of each term in `range`. Overrides the engine's default method, which reads
-    /// old entries that may be damaged. The default method returns the same ids, although its documentation says
-    /// otherwise.
+    /// Returns the log id of the last entry of each term in `range`. This overrides the engine's default method,
+    /// because that method reads old entries, which may be damaged. The default method also returns the last entry of
+    /// each term, although its documentation says otherwise.
     async fn get_key_log_ids(
         &mut self,
         range: std::ops::RangeInclusive<LogId>,
@@ -408,8 +410,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let last =
             last_log_id.map(|log_id| log_id.index() + u64::from(mutant::is_broken(Mutant::TruncateOffByOne)));
-        // Refuse to truncate committed entries. The engine asks for that only if another node has committed different
-        // entries. This node's committed entries may then exist nowhere else.
+        // Refuse to truncate committed entries. The engine asks for that only if the leader has committed different
+        // entries at the same indexes. This node may then have the only copy of its own committed entries.
         if let Some(committed) = self.committed().filter(|committed| last < Some(committed.index)) {
             return Err(io::Error::other(format!(
                 "refused to delete committed log entries after {last:?} (the last one is {}): the leader has another \

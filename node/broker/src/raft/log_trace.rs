@@ -37,8 +37,8 @@ fn is_followed(entry: &LogEntry) -> bool {
 pub(super) fn truncated(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
     let Some((_, last)) = end else { return };
     let first = kept.map_or(0, |kept| kept + 1);
-    // Do not claim that nothing acknowledged is lost while a deliberate bug is active. The simulation's lessons show
-    // this text too, and their bugs can really lose acknowledged entries.
+    // Omit the assurance that nothing acknowledged is lost while a deliberate bug is active. The simulation's lessons
+    // switch such bugs on and show this text, and those bugs can really lose acknowledged entries.
     let promise = if mutant::is_any_broken() {
         ""
     } else {

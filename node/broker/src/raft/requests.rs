@@ -50,9 +50,10 @@ impl Raft {
     pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
         let mut asked = vote_request(request);
         if request.leadership_transfer {
-            // During the leader's lease, the engine grants a vote only if the request says that this very leader is
-            // handing over. Wiber's request does not name a leader, so fill in the one that this node follows. This is
-            // safe: no read relies on the lease, which only avoids needless elections.
+            // While the leader's lease lasts, the engine grants a vote only if the request names that leader as the one
+            // who hands leadership over. Wiber's request names no leader, so fill in the leader that this node follows.
+            // Bypassing the lease like this is safe: the lease only avoids needless elections, and no read relies on
+            // it.
             let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
             asked.leadership_transfer_from = Some(followed.map_err(stopped)?);
         }

@@ -80,9 +80,9 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
 
 const CANNOT_APPLY: &str = "cannot apply log entry";
 
-/// Extracts the state machine's error message from an engine error, if applying an entry has failed. The engine keeps the
-/// cause only as text, and prefixes it with the last index of the batch. An operator could mistake that index for the index
-/// of the failed entry.
+/// If applying an entry has failed, cuts the state machine's own message out of the engine's error text. The engine
+/// keeps the cause only as text, and prefixes it with the last index of the batch. The prefix is dropped, because an
+/// operator could mistake that index for the index of the failed entry.
 pub(super) fn apply_failure(error: &impl ToString) -> Option<String> {
     let mut text = error.to_string();
     text.rfind(CANNOT_APPLY).map(|at| text.split_off(at))
@@ -191,8 +191,8 @@ impl StateMachine {
                     .map(|topic| &**topic),
                 |topic| self.state.read().topics.high_watermark(topic),
             );
-            // Notify pattern readers after topic readers, so that a reader misses nothing while it changes from a topic
-            // to a pattern.
+            // Notify the readers of patterns only after the readers of topics. A reader may be switching from watching
+            // a topic to watching a pattern. With this order, at least one of its two watches sees this entry.
             self.watermarks
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
             self.watermarks
@@ -371,8 +371,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
 
-    /// Builds a snapshot of the state at the retention cut, not of the newest state. A node that installs a snapshot
-    /// never gets the records before it, so a newer snapshot would lose records.
+    /// Builds a snapshot of the state at the retention cut (the last entry that retention has deleted), not of the
+    /// newest state. A snapshot has no record bodies, and a node that installs it never gets the log entries that it
+    /// covers. With a newer snapshot, that node would lack records that must still be kept.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let no_cut = || io::Error::other("there is no snapshot before retention has deleted records");
         self.cut_snapshot()?.ok_or_else(no_cut)

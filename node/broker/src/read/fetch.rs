@@ -177,8 +177,9 @@ impl Replica {
     }
 
     async fn fill_page(&self, topic: &str, mut page: Page, on_damage: OnDamage) -> Result<Page, FetchError> {
-        // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page. The
-        // yield also lets the answer to an acknowledgement go out before the client's next record.
+        // Let other tasks run before each page. A long read fetches many pages, and pages from memory never wait, so
+        // the read would otherwise keep the thread. Yielding also lets the answer to a client's acknowledgement go out
+        // before that client's next record.
         tokio::task::yield_now().await;
         let (mut turn, mut has_waited) = (None, false);
         while !page.is_full() {

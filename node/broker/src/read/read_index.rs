@@ -57,8 +57,8 @@ impl Replica {
                     .to(&member)
                     .connected()
                     .is_some_and(|connected| connected.frames() >= FOLLOWERS_READ_FRAMES);
-                // The leader treats a `FollowersRead` as this node's confirmation of its leadership. So send that
-                // request only if this node would also accept the leader's heartbeat.
+                // The leader counts a `FollowersRead` like this node's answer to a heartbeat: as a confirmation that it
+                // still leads. So send that request only if this node would also accept the leader's heartbeat.
                 let request = if is_understood
                     && self.histories.refusal(id).is_none()
                     && self.out_of_service.borrow().reason().is_none()

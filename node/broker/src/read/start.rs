@@ -51,8 +51,9 @@ impl Replica {
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
         if matches!(start, SubscribeStart::Since(_)) && self.is_behind().await {
-            // Refuse, because the search by time would end at this node's newest record. The records that the node
-            // still lacks would then be delivered, even if they are older than the requested time.
+            // Refuse to start at a time while this node is behind. If the node has not reached that time yet, the
+            // search would stop at its newest record. The subscription would then deliver all records that the node
+            // still lacks, including those from before the requested time.
             return Err(FetchError::Incomplete.into());
         }
         let Some(pattern) = Pattern::new(name).ok().filter(|pattern| !pattern.is_literal()) else {
@@ -87,7 +88,8 @@ impl Replica {
         from: Option<u64>,
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
-        // Wait for the committed records, as a subscription to new records does. They must be part of the table.
+        // Wait until this node has applied the committed records, because the table must include them. `first_offset`
+        // is called only for this wait, and its offset is not used.
         self.await_caught_up().await;
         self.first_offset(topic, SubscribeStart::New, own).await?;
         let table = TableRest::select(self, topic, keys.as_ref(), from).await?;

@@ -13,11 +13,11 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replica {
     /// Waits until the committed rollups in `streams` have finished. A rollup is a NATS message that deletes older
-    /// messages.
+    /// messages. A large rollup runs as a *sweep*: a deletion over several log entries.
     ///
-    /// Every stream is checked, because a rollup's outcome does not say whether it started a sweep (a deletion over
-    /// several log entries). If this node cannot catch up, returns early. That is not an error, because the rollup
-    /// messages are already stored.
+    /// A rollup's outcome does not say whether it started a sweep, so each of the `streams` is checked. If this node
+    /// cannot catch up with the leader, returns early. That is not an error, because the rollup messages are already
+    /// stored.
     pub(crate) async fn await_rollups(&self, streams: &[Arc<str>]) {
         if self.await_read_index().await.is_ok() {
             let (removed, log_index) = (0, self.applied_index());

@@ -11,8 +11,8 @@ pub(crate) struct DiskState {
     pub(crate) stalled_ms: AtomicU64,
     /// Whether the engine's messages are held back. Shared with [`crate::raft::Network`].
     pub(crate) is_muted: Arc<AtomicBool>,
-    /// The last term in which this node, because its disk was full, still acted as leader while another leader
-    /// committed entries.
+    /// The last term in which this node was replaced as the leader but could not step down, because its disk was full.
+    /// Its engine kept the leader's role while the new leader committed entries.
     pub(crate) replaced_term: AtomicU64,
 }
 

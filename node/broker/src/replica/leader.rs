@@ -181,8 +181,8 @@ impl Replica {
         loop {
             let mut rest = suspicious;
             if let Some(Elapsed { ran, starved }) = self.leader_silence() {
-                // If this process was stalled, allow up to one more heartbeat interval for the next heartbeat to
-                // arrive.
+                // If this process was stalled (`starved`), it may not have read the leader's heartbeats. So wait longer
+                // before suspecting the leader: by the length of the stall, but at most by one heartbeat interval.
                 let longest = suspicious + starved.min(self.timings.heartbeat);
                 rest = longest.saturating_sub(ran);
                 if rest.is_zero()

@@ -1,5 +1,6 @@
-//! Computes the backoff for jobs that this node cannot read from its log. The delay grows with the duration of the
-//! failures, so that even a lost segment does not keep workers from the other jobs.
+//! Computes the backoff for jobs that this node cannot read from its log. The longer the reads keep failing, the longer
+//! the delay. So even if a whole segment is lost, the retries of its jobs do not keep the workers from the readable
+//! jobs.
 
 use std::time::Duration;
 

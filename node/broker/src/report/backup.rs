@@ -109,9 +109,9 @@ pub(crate) async fn send(
 fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
-    // Read the snapshot first, and only then choose the last index. Records older than the snapshot's log start exist
-    // only as copies that cleaning wrote to later entries (chunks). This order ensures that the backup includes those
-    // entries.
+    // Choose the last index only after reading the snapshot above. Records from before the snapshot exist only as
+    // copies that cleaning wrote to later entries (chunks). If the last index were chosen first, the snapshot could be
+    // newer than expected, and the backup could end before the chunks that this snapshot needs.
     let (last, made_at_us) = (
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,

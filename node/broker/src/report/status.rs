@@ -226,8 +226,9 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Warn on followers too, because the leader may not know that the backup is missing. A leader does not receive
-        // that information if it ran an older release when it joined the cluster.
+        // Show this warning on followers too, because the leader may not know that the backup is missing. A node is
+        // told about missing backups when it joins the cluster, but not if it runs an older release at that time. Such
+        // a node may have become the leader since.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),

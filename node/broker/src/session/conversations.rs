@@ -63,7 +63,8 @@ impl ConversationWatch {
 }
 
 impl Session {
-    /// Starts the watch before it lists the conversations, so that no change in between is missed.
+    /// Lists a person's conversations, and watches them for changes. The watch starts before the list is read, so that
+    /// no change in between is missed.
     pub async fn watch_conversations(
         &self,
         query: ConversationQuery,

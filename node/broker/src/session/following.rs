@@ -59,8 +59,8 @@ impl Session {
             start => replica.follow(pattern, keys, start, request.kept, own).await,
         }?;
         if deletions {
-            // If the reader starts at the oldest stored record, do not report earlier deletions. The reader has not asked
-            // for those records.
+            // If the reader starts at the oldest stored record, report only deletions from now on. Records that were
+            // deleted earlier are not a loss, because the reader asked only for what is still stored.
             cursor.report_deletions(if request.start == SubscribeStart::Beginning {
                 next_index
             } else {

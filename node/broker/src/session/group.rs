@@ -212,8 +212,9 @@ impl Session {
     /// the result is `None`, `pull` submits the request itself and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.replica_for(key, false).await.ok()?;
-        // Do not begin the pull while this node's members have uncommitted changes. A job that a member has just given
-        // back must be delivered first, and the pull would overtake that job.
+        // Do not begin the pull while this node's members have uncommitted changes. One of them may give a job back,
+        // and that job must be delivered first. A pull that is committed before that change would get later jobs
+        // instead.
         let is_ready =
             !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;

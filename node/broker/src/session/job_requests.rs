@@ -79,9 +79,12 @@ impl Session {
                 answer.id = kept;
                 (Some(serial), true)
             }
-            // In both cases, answer with the id from the request. For `Kept`, this node does not know the existing
-            // job's id, but a lookup by the request's id finds the same job. `Duplicate` means that the enqueue is part
-            // of a repeated finish (an acknowledgement with further messages).
+            // In both cases, answer with the id from the request.
+            //
+            // - `Kept`: an existing job was kept instead of the new one, and this node does not know that job's id. A
+            //   lookup by the request's id finds the same job.
+            // - `Duplicate`: the enqueue is part of a finish (an acknowledgement with further messages) that the client
+            //   has repeated.
             PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
             _ => return None,
         };
@@ -270,8 +273,10 @@ impl Session {
             {
                 return Err(refusal.into());
             }
-            // Handle the newest jobs first, for two reasons. When cancelling, a key's lock never passes to a job that
-            // is about to be cancelled. When retrying, the newest job wins if several dead jobs share a unique name.
+            // Handle the newest jobs first, for two reasons. Cancelling the oldest job of a key first would pass the
+            // key's lock to the next job, which could start although it is about to be cancelled. And if several dead
+            // jobs share a unique name, only the one that is retried first gets the name, and that should be the
+            // newest.
             let jobs = page.jobs.iter().filter(|job| can_change(steering, job.state));
             let (mut steered, is_full) = self
                 .steer(

@@ -49,9 +49,10 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok());
         if has_a_right {
             let replica = self.strong_replica().await?;
-            // Skip the commit if the declaration changes no setting, with one exception. The queue remembers what
-            // application code last declared, because that affects later declarations. So commit a declaration that
-            // differs from the remembered one (`has_news`), if the user may manage the queue.
+            // If the declaration changes no setting, return the queue without a commit. There is one exception. The
+            // queue remembers what application code last declared, because that affects later declarations. If this
+            // declaration differs from the remembered one (`has_news`) and the user may manage the queue, go on and
+            // commit it.
             if let Some((queue, has_news)) = replica.declared(name, &changes, by)
                 && !(has_news && self.replica_for(&key, true).await.is_ok())
             {

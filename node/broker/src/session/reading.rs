@@ -264,8 +264,9 @@ impl<'a> Reading<'a> {
         if !page.is_empty() {
             self.unread = unread;
         }
-        // A `Filter::Table` read selects its records only once, and ends when they are all written. Selecting again
-        // would miss any key that has got a new value since the first selection.
+        // A `Filter::Table` read (the newest record of each key) selects its records only once, and ends when they are
+        // all written. It must not select again for a later page: a key that was overwritten in the meantime would be
+        // missing from the table.
         let ends_table =
             matches!(query.filter, Filter::Table { .. }) && self.shown.is_some() && self.unread.is_empty();
         let is_last = ends_table || self.left_bytes == 0 || query.limit == 0;

@@ -20,7 +20,8 @@ pub struct RelayListener {
 }
 
 impl RelayListener {
-    /// Waits for the next text. Senders number their texts, so that a receiver notices a loss.
+    /// Waits for the next text. A listener that lags loses texts without an error. It can detect the loss because
+    /// senders number their texts.
     pub async fn next(&mut self) -> String {
         loop {
             match self.texts.recv().await {

@@ -7,8 +7,8 @@ use crate::platform::disk_calls::Call;
 
 /// After this time without a flush, the node tests the disk with an extra flush, called a probe.
 pub(super) const PROBE_AFTER: Duration = Duration::from_secs(2);
-/// The time limit of a single disk call, as a multiple of the time limit of a flush. Calls get longer, because reads
-/// and index writes compete for a busy disk.
+/// A single disk call may take this many times as long as the time limit of a flush. Calls get the higher limit because
+/// reads and index writes compete for a busy disk.
 const LIMITS_PER_CALL: u32 = 2;
 /// The slowest accepted throughput. A call's timeout grows by its size divided by this rate.
 const SLOWEST_BYTES_PER_S: u64 = 4 << 20;
@@ -19,7 +19,8 @@ pub(super) struct DiskSample {
     /// Changes with each flush of the log.
     pub last_flush: u64,
     pub has_unflushed: bool,
-    /// Whether the disk or the table of open files is full. The log's writer may then be waiting for free space.
+    /// Whether the disk or the table of open files is full. The log's writer may then be waiting for free space, so the
+    /// wait does not count as a hung flush.
     pub is_full: bool,
     /// Whether the Lamport clock has timed out while waiting for its write to the disk.
     pub is_ceiling_late: bool,

@@ -57,8 +57,9 @@ pub(super) fn decide(
         .filter(|known| known.member.name == *name)
         .peekable();
     if same_name.peek().is_some() {
-        // Refuse the join if a running member with the same name (a *rival*) has a different address than the joining
-        // node. A learner does not count as a rival if the joining node's Raft id is already in the membership.
+        // Refuse the join if a running member with the same name (a *rival*) is the leader, or has a different address
+        // than the joining node. A running voter is always a rival. A running learner is a rival only if the joining
+        // node's Raft id is not in the membership yet.
         let is_rival = |known: &KnownMember<'_>| known.is_live && (known.is_voter || same_id.is_none());
         let elsewhere =
             same_name.find(|known| known.is_leader || is_rival(known) && *known.member != join.member);

@@ -90,8 +90,9 @@ pub(crate) enum DiscoveryAction {
 }
 
 impl DiscoveryAction {
-    /// Refuses every step that would put a new, empty cluster in the place of the cluster `expected`. A node may still
-    /// join another cluster, because a restored cluster has a new id.
+    /// Applies the `cluster_id` of `cluster.yaml`, which is `expected`. Turns every action that would found a different
+    /// cluster into a `Conflict`, so that a new, empty cluster cannot replace the expected one. Joining an existing
+    /// cluster with a different id stays allowed, because restoring a backup changes the id.
     fn without_founding(self, expected: ClusterId) -> Self {
         match self {
             Self::Adopt(ref formed) if formed.cluster_id == expected => self,

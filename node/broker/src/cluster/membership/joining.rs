@@ -133,8 +133,8 @@ impl Joining {
         JoinReply::Accepted(formed)
     }
 
-    /// Cleans up after a refused join. If the refused node is a learner whose name a voter already has, removes the
-    /// learner from the membership. Otherwise it would stay a learner forever.
+    /// Removes a node from the membership after its join was refused, if the node is a learner and a voter has the same
+    /// name. Such a learner would never become a voter, and would otherwise stay a member forever.
     fn dismiss(&self, replica: Arc<Replica>, join: &JoinRequest) {
         let (id, name) = (join.raft_id, join.member.name.clone());
         let known = replica.raft.state(|state| {
@@ -259,8 +259,8 @@ impl Promotion {
             requested.is_none_or(|change| change.removes() != Some(name)),
             "it is being removed"
         );
-        // Find the member that the joining node replaces. Skip the removal if that member is the leader itself. The
-        // operator's request is then completed when another node leads.
+        // Find the member that the operator wants to replace with the joining node. If that member is the current
+        // leader, keep it for now. The operator's request removes it later, when another node leads.
         let replaced = requested
             .filter(|change| change.adds() == Some(name))
             .and_then(Change::removes)

@@ -1,13 +1,14 @@
-//! Keeps the addresses in the membership up to date, after nodes have moved to other hosts or ports. Closes the links to
-//! nodes that were removed.
+//! Keeps the addresses in the membership up to date, after nodes have moved to other hosts or ports. Closes the links
+//! to nodes that were removed.
 //!
 //! Nodes find each other without these addresses (see [`crate::rpc::addresses`]). But clients, the gateway and nodes of
 //! the first release read them.
 //!
-//! A copy of a whole cluster also has new addresses. If the copy's `cluster.yaml` omits a member, that member's stored
-//! address still points to the original cluster. So if every member that answers has moved, the leader stores no
-//! address until it knows the addresses of all members. Otherwise the copy would seem never to have moved, and would
-//! connect to the original.
+//! A copy of a whole cluster, started on other machines, needs care. A node detects that it may be a copy because its
+//! own address differs from the stored one. Suppose that the copy's `cluster.yaml` omits a member: that member's stored
+//! address still leads to the original cluster. If the leader stored the new addresses of the other members, they would
+//! no longer look moved, and would connect to the original. So if every member that answers has moved, the leader
+//! stores no address until it knows the addresses of all members.
 
 use std::{sync::Arc, time::Duration};
 

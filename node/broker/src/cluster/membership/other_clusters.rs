@@ -92,8 +92,8 @@ impl OtherClusters {
         let found = links.iter().filter_map(|link| {
             let connected = link.connected()?;
             let hello = connected.hello.as_ref()?;
-            // Count a member as part of this cluster even if its `Hello` names no cluster. It may have joined after it
-            // connected.
+            // Count a member as part of this cluster even if its `Hello` names no cluster. The `Hello` dates from when
+            // the connection was opened, and the node may have joined the cluster since.
             let is_member = self
                 .replica
                 .raft

@@ -66,8 +66,8 @@ pub(super) fn intact(folder: &DataDir, options: &LogOptions, from: u64, last: Lo
     let (log, _) = Log::open(&dir, options.clone(), disk.clone(), Arc::new(NoObserver))?;
     let limits = StateLimits::default();
     let state = index::open(folder.index_dir(), disk.clone(), options.stamp, limits, &log)?.state;
-    // Refuse to delete the entries up to `cut_entry`, because they have the only copies of the records that log
-    // cleaning has moved.
+    // Refuse to delete any entry up to `needed`. The node keeps no state from before the cut (the deleted start of the
+    // log). And the entries up to `cut_entry` hold the only copies of the records that log cleaning has moved.
     let cut = state.upkeep.cut.map(|cut| cut.index);
     let needed = state.upkeep.cut_entry.max(cut).unwrap_or(0);
     if from <= needed {

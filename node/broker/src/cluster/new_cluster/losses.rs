@@ -1,5 +1,5 @@
-//! Describes the log entries that an operator gives up. The counts include all requests, because only `apply` could tell
-//! which requests were duplicates or refused.
+//! Describes the log entries that an operator gives up. The counts also include requests that were duplicates or were
+//! refused. Telling those apart would require applying the entries.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -59,8 +59,9 @@ async fn run_stream(
                 return Some(());
             }
             let accepted = accepted_entries(replica, &append);
-            // A probe is an append that begins beyond the end of this log. The engine must answer it even on a full
-            // disk, because the leader sends a snapshot only after it learns where this log ends.
+            // Pass a probe to the engine even on a full disk. A probe is an append that begins beyond the end of this
+            // log. The engine's answer tells the leader where this log ends, and only then does the leader send a
+            // snapshot.
             let is_probe = || {
                 waiting.is_empty()
                     && append.prev.map(|prev| prev.index) > replica.log.log().last().map(|(_, index)| index)
@@ -111,9 +112,9 @@ async fn run_stream(
     }
 }
 
-/// Returns whether the engine may get another append while appends of these `sizes` are unanswered. Unanswered appends may
-/// not have reached the log, so the log's spare space does not account for them. On a full disk, the engine therefore gets
-/// one append at a time.
+/// Returns whether the engine may get another append while appends of these `sizes` are unanswered. On a full disk, the
+/// engine gets one append at a time. The reason is that an unanswered append may not have reached the log yet, so the
+/// log would report more spare space than is really left.
 fn takes_another(log: &Log, sizes: &VecDeque<u64>) -> bool {
     sizes.is_empty()
         || (sizes.len() < APPEND_WINDOW

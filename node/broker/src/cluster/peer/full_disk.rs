@@ -31,8 +31,9 @@ pub(super) fn accepted_entries(
     is_stored: impl Fn(LogId) -> bool,
 ) -> usize {
     let max_new_bytes = (spare_bytes / RESERVE_DIVISOR).max(SMALL_APPEND_BYTES);
-    // A new leader inherits the uncommitted entries of earlier terms. This node needs them before it can store the
-    // leader's first entry, which may come in a later append.
+    // An entry is *inherited* if it is uncommitted and from an earlier leader's term. Accept such entries even if they
+    // have records. A log has no gaps, so this node needs them before it can store the new leader's first entry, which
+    // may come in a later append.
     let is_inherited = |id: LogId| {
         id.term < append.vote.term && append.leader_commit.is_none_or(|commit| id.index > commit.index)
     };

@@ -149,8 +149,9 @@ async fn read_requests(
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
         }
-        // Record the peer's newest log format on its hello, and again on each `History` request. The repetition is
-        // needed because broken connections can make this node mistake the peer for an older version.
+        // Record the newest log format that the peer supports when its hello arrives, and again on each `History`
+        // request. Recording it once is not enough: after broken connections, this node may wrongly conclude that the
+        // peer runs an older version.
         if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
             server.local.peer_formats.note(header.from, max);
         }
@@ -229,7 +230,7 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
 }
 
 /// Returns whether this node's disk hangs and the request must therefore bypass its handler. The handler might block on
-/// the disk, or its answer might make the sender count on this node.
+/// the disk. Or its answer might make the sender treat this node as a working member.
 fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
     let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
         return false;

@@ -70,9 +70,9 @@ async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Op
 /// copy.
 pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<bool> {
     for (_, member) in replica.other_members() {
-        // A *cut* is the entry up to which a snapshot replaces the log. Accept only a snapshot at a cut that this node
-        // has reached. A later cut would delete entries that this node still reads, or records whose copies are not on
-        // this disk yet.
+        // A snapshot replaces the log up to an entry, called the *cut*. Accept the other node's snapshot only if this
+        // node has already reached that cut. A later cut would delete entries that this node still reads. It could also
+        // delete records that log cleaning has copied to later entries which are not on this disk yet.
         let fits = |copy: &Fetched| {
             let is_own = replica.index.cut_checkpoint().and_then(|own| own.applied) == Some(copy.last);
             let is_flushed =

@@ -148,8 +148,9 @@ impl Files {
     }
 
     async fn scrub_small(&self) -> io::Result<()> {
-        // Check the log's files first, and stop if that fails: the folder may have been emptied or unmounted. Writing
-        // the identity into a folder without a log would block the next start.
+        // Check the log's small files first, and stop on any error except a full disk. The error may mean that the data
+        // folder was emptied or unmounted. The next step would then rewrite the identity file there, and a folder with
+        // an identity but no log blocks the node's next start.
         let in_log = match self.scrub_beside_segments(None).await {
             Err(error) if !is_full(&error) => return Err(error),
             in_log => in_log,

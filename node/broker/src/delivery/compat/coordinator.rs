@@ -48,8 +48,8 @@ pub(crate) struct View<'a> {
 pub(crate) struct Plan {
     /// The first and last offset of the records that the group skips because retention deleted them.
     pub skip: Option<(u64, u64)>,
-    /// Delivered records that were replaced or have expired, and that no member holds any more. The leader acknowledges
-    /// them.
+    /// The offsets of delivered records that cannot be redelivered, because they have since been replaced or have
+    /// expired. The leader acknowledges each of them itself, once no member holds it.
     pub abandoned: Vec<u64>,
     /// The records to deliver, in order of their offsets.
     pub deliver: Vec<(MemberId, DeliveredRecord)>,
@@ -288,16 +288,17 @@ impl Coordinator {
         let must_skip = view.group.next_offset() < view.topic.log_start_offset;
         let mut acking: BTreeMap<MemberId, usize> = BTreeMap::new();
         for pending_ack in self.pending_acks.values_mut() {
-            // Reset `is_acking`, so that an uncommitted acknowledgement frees capacity for this plan only. The leader
-            // may still refuse that acknowledgement.
+            // Count the records whose acknowledgement is submitted but not committed. This plan treats their places as
+            // free. Reset `is_acking`, so that later plans do not: the leader may still refuse the acknowledgement.
             if std::mem::take(&mut pending_ack.is_acking) && !must_skip {
                 *acking.entry(pending_ack.member).or_default() += 1;
             }
         }
         let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
         // The plan uses capacity that pending acknowledgements will free. But a member may leave as soon as its
-        // acknowledgement is confirmed. A record sent to that member on its last attempt would then become a dead letter
-        // without being processed. If the plan has such a record, plan again without the freed capacity.
+        // acknowledgement is confirmed, without processing the record that is planned for it. If that delivery is the
+        // record's last attempt, the record would become a dead letter. If the plan has such a record, plan again
+        // without the freed capacity.
         let is_at_risk = |(member, record): &(MemberId, DeliveredRecord)| {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };

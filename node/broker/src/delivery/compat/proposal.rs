@@ -79,7 +79,8 @@ impl Proposer {
             records.push(self.op(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
-            // Commit even if `offsets` is empty, because a successful commit proves that this node is still the leader.
+            // Add the `Deliver` action even if `offsets` is empty, which happens when the log has already counted all
+            // these attempts. The commit still proves that this node is the leader before the records are sent.
             let offsets = plan.ranges();
             records.push(self.op(GroupAction::Deliver { offsets }));
         }

@@ -238,8 +238,8 @@ impl Task {
         let Some(view) = self.proposer.view(&state) else {
             return Checked::NoSuchGroup;
         };
-        // Read the topic's generation again. The saved value can be stale, because the generation is reset to 0 when
-        // the state forgets a deleted topic.
+        // Refresh the saved generation, which counts how often a topic of this name was deleted. The count returns to 0
+        // when the state forgets the deleted topic, so the saved value can be stale.
         self.proposer.generation = generation(&state, &self.proposer.key.0);
         self.core.observe(now, view);
         if !may_plan || now < self.retry_at {

@@ -94,8 +94,8 @@ impl Replica {
             .load_jobs(queue, Vec::from_iter(view), DetailLevel::Listed)
             .await?
             .pop();
-        // Do not check the search text here. A duplicate's id resolves to the original job, whose texts do not contain that
-        // id.
+        // Check only the filter's fields, not its search text, because the job was found by its id. If the searched id
+        // belongs to a duplicate, the lookup returns the original job, and none of that job's texts contains the id.
         let job = job.filter(|job| matcher.matches_fields(job));
         Ok(job.map(|job| {
             Box::new((

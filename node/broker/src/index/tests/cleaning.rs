@@ -194,8 +194,9 @@ impl Case {
     fn check(&self) {
         let (state, model) = (&self.node.state, &self.model.state);
         assert!(state.is_complete());
-        // Compare the states after a snapshot round trip. A restarted node forgets at once where deleted records were
-        // copied to, but a running node forgets that only at the next cut.
+        // Compare the states only after saving each as a snapshot and restoring it. This removes a harmless difference:
+        // a running node remembers until the next cut where cleaning had copied records that are now deleted, while a
+        // restarted node does not.
         let content = |state: &State| {
             State::restore(LIMITS, state.snapshot(), [])
                 .unwrap()

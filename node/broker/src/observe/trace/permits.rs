@@ -18,9 +18,9 @@ const LOCALS_PER_S: u64 = 100;
 /// accumulate for up to [`FOLLOWED_BURST_US`].
 const FOLLOWED_PER_S: u64 = 10;
 const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// The burst allowance, in place of `BURST_US`, for events of *followed* publishes (those traced step by step). These
-/// events share one rate limit with other events, so a larger burst gives them priority without raising the long-term
-/// rate.
+/// The burst allowance for events of *followed* publishes (those traced step by step). It replaces the smaller
+/// `BURST_US` for these events. They share one rate limit with all other events, so they still pass when the others are
+/// already rejected. The long-term rate stays the same.
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
@@ -60,8 +60,9 @@ impl Permits {
             RpcKind::Probe | RpcKind::Join | RpcKind::Append | RpcKind::Snapshot | RpcKind::ReadIndex => {
                 self.rpcs.take(now_us)
             }
-            // A `Forward` gets no permit here. A traced `Forward` makes the leader trace every step of the forwarded
-            // records, and only the publishes chosen by `follow` should cause that.
+            // Never trace a `Forward` merely because the rate limit has room. The leader takes a traced `Forward` as
+            // the order to trace every step of the forwarded records. Only the publishes that `follow` has chosen
+            // should cause that.
             RpcKind::Forward | RpcKind::Hello | RpcKind::History => false,
         }
     }

@@ -124,8 +124,9 @@ pub(super) fn answers<C: PeerCheck>(
                         // and then sends the rest again.
                         link.stored_partially()
                     } else if holds_purge && !mutant::is_broken(Mutant::SlowFollowerHoldsPurge) {
-                        // Report a timeout if a slow follower delays the deletion of old entries, which could fill this
-                        // node's disk. The engine then deletes the entries and sends a snapshot instead.
+                        // End the stream with a timeout, because this slow follower is holding up a purge. The engine
+                        // deletes no entries while it sends them to a follower, so this node's disk could fill up.
+                        // After the timeout, the engine deletes the entries and sends the follower a snapshot instead.
                         link.timed_out(max_wait)
                     } else {
                         continue;

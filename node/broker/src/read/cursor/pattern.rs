@@ -143,17 +143,19 @@ impl PatternCursor {
         }))
     }
 
-    /// Refills `found` with the next matching log entries, if `found` is empty. Usually returns no records.
+    /// Refills `found` with the next matching log entries, if `found` is empty.
     ///
-    /// The exception is records that are in a chunk (copied by cleaning) or not indexed. Those are returned directly,
-    /// and the cursor moves past them. If both `found` and the result are empty, the cursor is at the end of the log.
+    /// The returned list is usually empty. It has records only if the matches are in a chunk (copied by cleaning) or
+    /// are not indexed. Such records bypass `found`, and the cursor moves past them. If both `found` and the returned
+    /// list are empty, the cursor is at the end of the log.
     async fn look_up(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         share_thread().await;
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }
-        // Read `applied` first, and the watch's `first_match` second. A matching entry notifies the watch before
-        // `applied` advances, so this order guarantees that the watch has seen every match up to `applied`.
+        // Read `applied` first, and the watch's first match second. A matching entry notifies the watch before
+        // `applied` advances. So with this order, the watch has seen every match up to `applied`, and the jump below
+        // cannot skip a match.
         let applied = *replica.watermarks.applied().borrow();
         let first_match = self.watch.take_first();
         if std::mem::take(&mut self.is_end) {

@@ -159,8 +159,9 @@ impl TopicCursor {
 
     /// Moves forward to `offset`, because the records before it are not wanted.
     pub(super) fn skip_to(&mut self, offset: u64) {
-        // A cursor at offset 1 does not check whether its topic was recreated (see `query`). Its `created_index` may
-        // therefore be outdated, so clear it before moving on.
+        // Clear `created_index` if the cursor is still at offset 1. Such a cursor does not check whether its topic was
+        // recreated (see `query`), so the value may be outdated. Past offset 1, the check applies, and an outdated
+        // value would fail the next read.
         self.created_index = self.created_index.filter(|_| self.next > 1);
         self.next = self.next.max(offset);
     }

@@ -61,8 +61,8 @@ impl Page {
         self.unread.is_empty() || self.left_bytes == 0
     }
 
-    /// Guesses whether other readers will want the other records in `source`. Returns true only if at most
-    /// `FEW_RECORDS` records are unread. In addition, `source` must be a chunk, or a nearby entry must be cached.
+    /// Guesses whether other readers will soon want the other records in `source`. The guess is yes if both conditions
+    /// hold: this page needs at most `FEW_RECORDS` more records, and `source` is a chunk or lies near a cached entry.
     pub(super) fn has_neighbours(&self, source: &Source) -> bool {
         self.unread.has_at_most(FEW_RECORDS)
             && (matches!(source, Source::Chunk(_))
@@ -267,8 +267,9 @@ impl Page {
                 self.add_outline(&outline)?;
                 continue;
             }
-            // Detect a sequential reader: it needs a second piece from disk, or continues right after a cached piece.
-            // In that case return false, so that the caller reads the whole entry.
+            // Give up reading piece by piece if the reader looks sequential, and return false so that the caller reads
+            // the whole entry. A reader looks sequential if it needs a second piece from disk, or if it continues right
+            // after a cached piece.
             let is_kept = |piece: &Piece| {
                 self.outlines
                     .records

@@ -84,8 +84,9 @@ impl Replica {
             let within = move || {
                 let tables = index.tables_of(tables)?;
                 let entry = tables.entry_after(lamport);
-                // If `entry` is the segment's last entry, it may contain no records. Return `None` in that case, so
-                // that the function falls back to searching all segments.
+                // If no record in the segment is newer than `lamport`, `entry_after` returns the segment's last entry,
+                // which may have no records. So return `None` for the last entry. The function then falls back to
+                // searching all segments.
                 Ok::<_, io::Error>(tables.note(entry + 1).map(|_| entry))
             };
             if let Ok(Some(entry)) = runtime::blocking(within).await? {

@@ -29,8 +29,8 @@ pub(super) fn cause(
         {
             ElectionCause::Outage { leader, silence }
         }
-        // Report the leader's silence as the cause only if it has lasted for at least an election timeout. If the
-        // measured silence is shorter, a late heartbeat has reset the measurement.
+        // Report the leader's silence as the cause only if it has lasted for at least an election timeout. A shorter
+        // silence means that a late heartbeat has reset the measurement, so the value would be misleading.
         (Some((leader, _)), Some(silence))
             if leader != replica.own && silence.ran >= replica.timings.election_timeout_min =>
         {
@@ -54,8 +54,8 @@ pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
             silence,
             suspicion,
         } => {
-            // φ measures how strongly the leader is suspected to have failed. Omit a value below 1: φ stays low as long
-            // as the leader answers time probes.
+            // φ measures how strongly the leader is suspected to have failed. Omit a value below 1, which does not
+            // explain the election. φ stays that low if the leader sends no heartbeats but still answers time probes.
             let phi = suspicion
                 .filter(|phi| *phi >= 1.0)
                 .map_or_else(String::new, |phi| format!(", φ {phi:.0}"));

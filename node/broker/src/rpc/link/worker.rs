@@ -62,7 +62,7 @@ impl Worker {
                     tracing::warn!(target: "rpc", "lost the connection to {name}, reconnecting: {reason}");
                     let lived_us = self.local.clock.monotonic_us().saturating_sub(since_us);
                     if u128::from(lived_us) >= FIRST_PAUSE.as_micros() {
-                        // Reconnects without a pause. If the peer refuses the connection, its process has probably
+                        // Reconnect without a pause. If the peer refuses the connection, its process has probably
                         // ended, and failover can begin at once.
                         continue;
                     }
@@ -243,8 +243,8 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Fra
 
 async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<LocalNode>) -> String {
     let mut heard_us = local.clock.monotonic_us();
-    // A peer that sent no handshake (`Hello`) either runs an old version or is shutting down. To tell the two apart,
-    // record the peer as an old version only after it has answered a request.
+    // A peer that sent no handshake (`Hello`) either runs an old version or is shutting down. Only in the first case
+    // will it answer requests. So record the peer as an old version only after its first answer.
     let mut without_hello = shared
         .connected
         .lock()

@@ -49,8 +49,9 @@ impl Session {
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
-    // Prefer the index that was last announced to watchers, because the state's applied index can be one entry ahead of
-    // the recorded news. Fall back to the state's index only while this process has announced no entry.
+    // Use the index that was last announced to watchers. The state's applied index can already include an entry whose
+    // news are not recorded yet, and the page would then skip those news. Use the state's index only until this process
+    // has announced its first entry.
     let (loaded, announced) = (replica.applied_index(), *replica.watermarks.applied().borrow());
     let applied = if announced == 0 { loaded } else { announced };
     let mut page = replica.watermarks.conversations.page(after.log_index, applied);

@@ -45,8 +45,9 @@ pub(super) async fn pages(
     max_bytes: usize,
     write: WriteRecord,
 ) -> Result<(Pages, ReadEnd), FetchError> {
-    // First try without reserving memory, because most answers are short. For a long answer, reserve all its memory at
-    // once. Reads that hold some memory while they wait for more could deadlock.
+    // First try without reserving memory, because most answers are short. If the answer turns out to be long, start
+    // again and reserve `max_bytes` at once. Reserving step by step could deadlock, because several reads could each
+    // hold some memory while they wait for more.
     let mut kept_bytes = 0;
     loop {
         let _room = account.room_for_answer(kept_bytes).await;

@@ -96,8 +96,8 @@ impl Session {
                 PublishOutcome::Job(JobOutcome::Repeated { serial }) => {
                     (true, (serial > 0).then_some(serial))
                 }
-                // Treat a conflict as a repeated request. It only means that the schedule's message has changed since
-                // the first request.
+                // Treat a conflict as a duplicate. It means that a run with this token already exists, and that the
+                // schedule's message has changed since that run was enqueued.
                 PublishOutcome::Conflict => (true, None),
                 other => return Err(refusal(other).map_or(ScheduleError::Unknown, ScheduleError::RunRefused)),
             };

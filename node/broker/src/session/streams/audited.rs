@@ -171,7 +171,8 @@ fn end<T>(entry: Entry, result: Result<T, ApiError>) -> Result<T, ApiError> {
 fn outcome(result: Result<Option<u64>, &ApiError>) -> Outcome {
     match result {
         Ok(messages) => Outcome::Done(messages),
-        // Write no audit line for this attempt, because the port repeats the request.
+        // Write no audit line for this attempt. The port repeats a request that fails with `OUTDATED`, and the
+        // repetition gets its own line.
         Err(error) if *error == ApiError::OUTDATED => Outcome::Void,
         // Audit the outcome as unknown, because the change may have been committed. This error also occurs if the node
         // loses its leader after the commit.

@@ -204,8 +204,9 @@ impl ConsumerConfig {
             (400, 10080),
             "consumer in push mode can not set max waiting",
         )?;
-        // Ignore a `max_ack_pending` that equals the stream's limit. A consumer without acknowledgements, such as a
-        // bucket's watcher, inherits that value without asking for it.
+        // A consumer without acknowledgements must not set `max_ack_pending`. But allow a value that equals the
+        // stream's limit, because such a consumer, for example a bucket's watcher, inherits that value without asking
+        // for it.
         let has_own_limit =
             self.max_ack_pending > 0 && self.max_ack_pending != stream.consumer_limits.max_ack_pending;
         require(
