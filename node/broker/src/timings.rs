@@ -18,8 +18,8 @@ pub struct Timings {
     /// been silent for `election_timeout_max` plus that timeout.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// When another voter asks whether this node has also lost the leader, this node waits up to this long to notice
-    /// the loss before it answers "no".
+    /// A voter that has lost contact with the leader asks the other voters whether they have lost it too. A node that
+    /// is asked waits up to this long to notice the loss itself, and otherwise answers "no".
     pub loss_detection: Duration,
     /// How long a voter that has lost the leader waits for the answers of the other voters.
     pub loss_answer: Duration,
@@ -51,8 +51,9 @@ pub struct Timings {
     /// After a new term begins, a node waits this long for the old leader to answer the records already forwarded to
     /// it.
     pub forward_late_answer: Duration,
-    /// A member that has not answered the leader for this time counts as failed. The silence is measured from when the
-    /// last answered request was sent, so the time must exceed a heartbeat interval plus a round trip.
+    /// A member that has not answered the leader for this time counts as failed. The time is measured from when the
+    /// leader sent the last request that was answered. So even a healthy member can seem silent for a heartbeat
+    /// interval plus a round trip, and this time must be longer than that.
     pub member_silence: Duration,
     /// How long a change of voters may stay unfinished before the leader completes it. A change that this leader started
     /// itself normally ends sooner.

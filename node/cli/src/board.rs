@@ -52,8 +52,8 @@ pub(crate) struct NodeAnswer<T> {
 
 /// Asks all nodes for their status, and keeps the latest answer of each.
 pub(crate) struct StatusBoard<T> {
-    /// Whether the nodes come from a configuration. Then a node must report the name that it has there, and members
-    /// that the configuration lacks are asked, too.
+    /// Whether the nodes come from a configuration file. If so, each node must report the name that the file gives it.
+    /// Members that are missing from the file are then also asked for their status.
     is_configured: bool,
     latest: Vec<NodeAnswer<T>>,
     /// The requests in flight, at most one for each node.

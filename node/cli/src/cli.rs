@@ -153,7 +153,8 @@ fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
     }
     let root = Args::command();
     let command = root.find_subcommand(&words[1])?;
-    // Exclude `groups seek`, `groups delete` and `queues set`, because no earlier version treated these words as names.
+    // Leave `groups seek`, `groups delete` and `queues set` as errors. Only words that an earlier version accepted as a
+    // name fall back to a listing.
     let is_action = |word: &OsString| {
         command.find_subcommand(word).is_some()
             && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))

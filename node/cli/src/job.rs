@@ -42,7 +42,8 @@ pub(crate) const TRY_LATER: i32 = 75;
 
 pub(crate) struct JobCommand {
     words: Vec<OsString>,
-    /// Whether the stdout of every job is kept. Otherwise it is the worker's stdout, unless the job asks for its result.
+    /// Whether the stdout of every job is captured. If not, a job writes to the worker's stdout, unless its producer
+    /// has asked for a result.
     keeps_stdout: bool,
     max_run: Duration,
     reaper: Reaper,

@@ -75,9 +75,9 @@ async fn publish_one(
         warn("white space at the ends of the message is removed; --whole keeps it");
     }
     let result = match source {
-        // Text with a backslash or a CR is sent with `PUB`, because the old `HISTORY` command would change it after
-        // `PUBLISH`. But `PUB` cannot send headers or an expected offset. All other messages use `PUBLISH`, whose reply
-        // always has the offset.
+        // Send a text that contains a backslash or a CR with `PUB`. If it were sent with `PUBLISH`, the old `HISTORY`
+        // command would later return it changed. `PUB` cannot carry headers or an expected offset, so this applies only
+        // to a message without them. All other messages use `PUBLISH`, whose reply always has the offset.
         Source::Text(text) if is_plain && text.contains(['\\', '\r']) => {
             let id = Some(id.clone());
             client.publish(&options.topic, &text, id, options.timeout).await
@@ -107,7 +107,7 @@ async fn publish_lines(
     // Show no progress line if the command prints the stored messages, because the two would mix.
     let is_quiet = !options.verbose && !options.json;
     let mut progress = Progress::none();
-    // `--file -` counts as a file.
+    // `--file -` reads stdin, but is treated like a file, in which a lone CR can end a line.
     let is_file = options.file.is_some();
     let mut lines = if let Some(path) = options.file() {
         let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;

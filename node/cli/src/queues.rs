@@ -155,8 +155,8 @@ async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Returns the pattern of the queues to list. An action without a queue argument is treated as a queue's name, because
-/// scripts rely on that.
+/// Returns the pattern of the queues to list. An action word without a queue argument is treated as a queue's name,
+/// because scripts rely on that. For example, `wiber queues show` lists the queue named `show`.
 fn listed_pattern<'a>(options: &'a QueuesOptions, queues: &[Queue]) -> Option<&'a str> {
     let exists = |name: &str| queues.iter().any(|queue| queue.name == name);
     match (&options.action, options.pattern.as_deref()) {

@@ -137,8 +137,8 @@ fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeS
         !root.join(IDENTITY_FILE).exists() || root.join(&own.id).join(IDENTITY_FILE).exists(),
         "--data-root: {path} is the data folder of one node; name the folder above it, as for wiber-node"
     );
-    // Reject a data root that is named after another node, but only if this node was guessed. A data root may
-    // legitimately have its node's name, as in /data/n1/n1.
+    // Reject a data root whose folder name is another node's name, because it is probably that node's data folder. Do
+    // so only if `own` was guessed, since a data root may legitimately be named after a node, as in /data/n1/n1.
     let namesake = config
         .nodes
         .iter()
@@ -155,7 +155,8 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
     let file = options.config();
     let (config, path) = (nodes::read_config(&file)?.cluster(), file.display());
     let has_folder = |node: &&NodeSpec| options.data_root().join(&node.id).is_dir();
-    // A wrong guess is harmless: the node that runs on this volume then adopts the data. See `wiber_folder::unstarted`.
+    // Without `--id`, guess the node that gets the data. A wrong guess is harmless, because the node that starts on
+    // this volume adopts the restored data. See `wiber_folder::unstarted`.
     let guess = config.nodes.iter().find(has_folder).or(config.nodes.first());
     let own = match &options.id {
         Some(id) => config

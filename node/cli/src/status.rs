@@ -143,9 +143,10 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Returns the name of the leader: the member that reports itself as leader, in the highest term. If there is none,
-    /// returns the leader that a follower reports, unless that node itself answered otherwise. It may run at an address
-    /// that the configuration does not have.
+    /// Returns the name of the leader: the member that reports itself as leader, in the highest term.
+    ///
+    /// If no member does, returns the leader that a follower names, provided that this leader has not answered itself.
+    /// Such a leader may be running at an address that the configuration does not have.
     fn leader(&self) -> Option<&str> {
         let taking_part = || {
             let rows = self.rows.iter().filter(|row| row.standing.takes_part());
@@ -280,8 +281,8 @@ fn write(
 }
 
 pub(crate) fn run(options: &StatusOptions) -> anyhow::Result<()> {
-    // Show the status even if the nodes are in another cluster. After a restore, the user needs the new cluster id for the
-    // configuration file.
+    // Show the status even if the nodes' cluster id differs from the one in the configuration file. That is normal
+    // after a restore, and the user needs to see the new id to update the file.
     let nodes = options.nodes.resolve_any_cluster()?;
     let mut problems = runtime::block_on(show(options, nodes.clone()))?;
     if !options.watch
@@ -527,7 +528,8 @@ mod tests {
         let three = ["n1", "n2", "n3"];
         let n2 = knowing("n2", 2, Role::Leader, 9, &three);
         let n3 = knowing("n3", 3, Role::Follower, 9, &three);
-        // The removed n1 would count as the leader if nodes were identified by name instead of by Raft id.
+        // A removed node named n1 still claims to lead, but its Raft id (77) is not a member's. It must not count as
+        // the leader, although a member has the same name.
         let answers = [knowing("n1", 77, Role::Leader, 0, &three), n2, n3];
         let report = Report::new(&answers);
         assert_eq!(report.leader(), Some("n2"));

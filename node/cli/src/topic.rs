@@ -97,8 +97,8 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
 /// changes, and learns further members from the cluster.
 pub(crate) fn lasting_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
     let client = client(nodes.clone());
-    // Let the client check the cluster id, too, because the nodes may have been down during the check at the command's
-    // start.
+    // Let the client library check the cluster id, too. The command checked it at its start, but the nodes may have
+    // been down then.
     if let Some(expected) = options.expected_cluster() {
         client.expect_cluster(&expected);
     }

@@ -65,10 +65,10 @@ pub(crate) struct WorkOptions {
     /// Kill a job that runs longer, and count that as a failure
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = when::time_span)]
     max_run: Duration,
-    /// The name of this worker in the records of its jobs [default: HOST:PID]
+    /// The name of this worker in the details of its jobs [default: HOST:PID]
     #[arg(long, value_name = "NAME", value_parser = topic::name)]
     worker_name: Option<String>,
-    /// The version of this worker in the records of its jobs, such as a commit
+    /// The version of this worker in the details of its jobs, such as a commit
     #[arg(long, value_name = "VERSION", value_parser = topic::name)]
     worker_version: Option<String>,
     #[command(flatten)]
@@ -173,8 +173,9 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
     let worker = options.worker_name.iter().fold(worker, Worker::name);
     let worker = options.worker_version.iter().fold(worker, Worker::version);
     let worker = worker
-        // Do not hold on to the jobs of an unresponsive worker. A job's command cannot block this process, so if the
-        // process stops responding, its jobs should go to other workers.
+        // Turn off `hold`, with which the node would extend the jobs' deadlines even while this process is
+        // unresponsive. A job's command runs in its own process and cannot block this one. So an unresponsive worker is
+        // really stuck, and its jobs should go to other workers.
         .hold(false)
         .parallel(options.parallel)
         // Add a margin, so that the command's own timeout fires first and reports the job's stderr.

@@ -125,8 +125,8 @@ impl Inner {
                 command.clone(),
                 until,
                 move |answer: &Answer| {
-                    // After `OLDER_FORMAT`, tell `judge` that no earlier attempt took effect. The log format never
-                    // decreases, so every earlier attempt failed the format check, too.
+                    // If the answer is `OLDER_FORMAT`, tell `judge` that no earlier attempt took effect. The log format
+                    // never decreases, so it was too old for every earlier attempt as well.
                     judge(answer, is_open && answer.reply != OLDER_FORMAT)
                 },
             )
@@ -206,8 +206,9 @@ impl Inner {
             to.publishes.ask_with(command, cluster.cloned(), verbs),
         )
         .await;
-        // Mark the connection as lost only if time remains for a retry. Otherwise a call with a short deadline would cost
-        // the other calls their connection.
+        // After a timeout, mark the connection as lost only if time remains for a retry. The connection is shared, and
+        // a lost connection gets replaced. So otherwise one call with a short deadline would cost all other calls their
+        // connection.
         if answer.is_err() && attempt_end < until {
             self.dialer.lost.note(to.publishes.name());
         }

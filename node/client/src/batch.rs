@@ -78,8 +78,8 @@ impl Inner {
     ) -> Result<Vec<Published>, BatchError> {
         let command = encode(messages, ids)?;
         let judge = |answer: &Answer, may_be_stored| match self.judge_batch(ids, answer) {
-            // The outcome is unknown, because an earlier attempt may still arrive and succeed once the cause of the refusal
-            // is gone.
+            // This attempt was refused, but report an unknown outcome. An earlier attempt may still be on its way, and
+            // succeed once the cause of the refusal is gone.
             Outcome::Done(Err(error)) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(PublishError::Unknown(error.to_string()).into()))
             }

@@ -126,8 +126,8 @@ impl Discovery {
                 client.dialer.note(line);
                 self.learn(client, &line.cluster_id, line.nodes.clone()).await;
             }
-            // Look for the cluster at all known addresses, because every member may have been replaced since the last
-            // refresh.
+            // No node has listed the members, so look for the cluster at every other known address. All members may
+            // have been replaced since the last refresh.
             (_, Some(own)) => {
                 let leads = [self.learned.clone(), client.dialer.leads()].concat();
                 self.learn(client, &own, leads).await;

@@ -148,7 +148,8 @@ impl Client {
 pub struct ConversationWatch {
     client: Client,
     line: Vec<u8>,
-    /// A strong read of an empty page, which only an up-to-date node answers. The request needs no access right.
+    /// A request that tests whether a node is up to date. It is a strong read of an empty page, which only an
+    /// up-to-date node answers. The request needs no access right.
     probe: Vec<u8>,
     node: usize,
     wire: Option<Wire>,

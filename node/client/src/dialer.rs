@@ -320,8 +320,8 @@ impl Dialer {
         choice.is_majority
     }
 
-    /// Repeats the census in the background until a majority names a cluster. Otherwise the client would never revise a
-    /// choice as long as its connections last.
+    /// Repeats the census in the background until a majority names the same cluster. A census otherwise runs only for a
+    /// new connection, so a wrong choice would last as long as the client's connections.
     fn confirm(self: &Arc<Self>) {
         if !self.is_confirming.swap(true, Ordering::Relaxed) {
             tokio::spawn(confirm(Arc::downgrade(self), self.options.keepalive));
@@ -334,7 +334,8 @@ async fn confirm(dialer: Weak<Dialer>, pause: Duration) {
         sleep(pause).await;
         let Some(dialer) = dialer.upgrade() else { return };
         let _counting = dialer.last.lock().await;
-        // If the addresses change during this census, another task takes over.
+        // Clear the flag first, so that a change of the addresses during this census starts another task. If that has
+        // happened, the flag is set again afterwards, and this task ends.
         dialer.is_confirming.store(false, Ordering::Relaxed);
         if dialer.follow(&dialer.count(None).await) || dialer.is_confirming.swap(true, Ordering::Relaxed) {
             return;

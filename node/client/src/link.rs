@@ -188,9 +188,10 @@ impl Link {
         }
     }
 
-    /// Returns the name of the open connection. For a command whose caller has stopped waiting, there are only three
-    /// cases: the command was sent on this connection, was sent on a connection that is recorded as lost, or will never
-    /// be sent.
+    /// Returns the name of the open connection, by which the connection can be revoked.
+    ///
+    /// If a caller stops waiting for a command, one of three things is true: the command was sent on this connection,
+    /// it was sent on a connection that is already recorded as lost, or it will never be sent.
     pub(crate) fn name(&self) -> Option<ConnectionName> {
         *self.name.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -487,8 +488,9 @@ impl Connection {
             // Sending fails if the caller no longer waits, for example after a timeout. The answer is then dropped.
             let _ = waiting.answer.send(Ok(answer));
             if is_refused_batch {
-                // Close the connection, because the client cannot tell whether the node will still read the batch's
-                // messages as such, or answer each of them.
+                // The node has refused the `BATCH` line, so close the connection. The client cannot tell whether the
+                // node will still treat the following messages as part of the batch, or will answer each of them
+                // separately.
                 return Err(ConnectionError::Unexpected(format!(
                     "refused a batch with `{line}`"
                 )));

@@ -100,9 +100,9 @@ pub struct Writer {
     bytes: usize,
     /// The time at which the first record was added. All records of the submission get this publish time.
     moment: Option<Moment>,
-    /// Whether each request must be submitted separately. Set if the disks were full when the first record was added.
-    /// The leader refuses a submission as a whole, so otherwise a refused publish would also fail an acknowledgement in
-    /// the same submission.
+    /// Whether each request must be submitted separately. Set if the disks were full when the first record was added. A
+    /// full disk may accept an acknowledgement but refuse a publish. The leader refuses a submission as a whole, so in
+    /// a shared submission the acknowledgement would fail along with the publish.
     goes_alone: bool,
 }
 

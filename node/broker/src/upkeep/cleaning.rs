@@ -210,7 +210,8 @@ async fn await_room(
 }
 
 /// Returns the size of the entries that are deleted from the log, but still take space in its oldest file. Returns 0
-/// before log format 4, because in those formats cleaning does not end at a file boundary.
+/// before log format 4: in those formats a cut does not end at a file boundary, so cleaning cannot count on freeing
+/// this space.
 fn purged_bytes(replica: &Replica) -> u64 {
     if replica.log_format.current() >= 4 {
         replica.log.log().purged_bytes()
@@ -242,7 +243,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
     let step = match format {
         4.. => Upkeep::Seal,
         // Log format 3 has no `Seal` entry, so use `Erase`, which also ends the index segment. `Erase` makes cleaning
-        // copy the whole log, but freeing the newest segment requires that anyway.
+        // copy all live records of the log. That is no extra cost: the log is deleted from its start, so the newest
+        // segment can only be freed together with all older ones.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };
@@ -295,8 +297,8 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
                 commit(replica, term, proposal).await?;
             }
             None if has_copied => return Ok(()),
-            // There was nothing to copy, so the count of live bytes (the survey) is outdated. Return an error, which
-            // makes the caller wait and try again.
+            // The survey counted live bytes here, but there was nothing to copy, so the survey is outdated. Return an
+            // error, which makes the caller wait and try again.
             None => return Err(Interrupted::NotCommitted),
         }
         drop(turn);

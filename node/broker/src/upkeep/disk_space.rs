@@ -121,11 +121,12 @@ fn reserve_for_work(replica: &Replica) -> u64 {
             may_get_work && state.log_format() >= 4,
         )
     };
-    // If the snapshot is large, reserve space for it even before the first job arrives, because the disk may be full by
-    // then. A small snapshot needs no extra space, because it fits into the log's fixed reserve.
+    // Reserve space for a large snapshot even before the first job arrives, because the disk may be full by the time it
+    // does. A small snapshot needs no extra space, because it fits into the log's fixed reserve.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
-    // Reserve more if the message size limit is above the default. A follower with a full disk refuses any append that
-    // is larger than a quarter of its reserve.
+    // If the message size limit is above the default, enlarge the reserve by five times the difference. A follower with
+    // a full disk refuses any append that is larger than a quarter of its reserve, and the largest message must still
+    // fit.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
     if !has_work || mutant::is_broken(Mutant::NoRoomToConsume) {
         log.reserve_extra(for_appends + consuming_bytes);
@@ -230,9 +231,9 @@ async fn keep_reserves(replica: &Replica) {
         }
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
-        // On a full disk, never lower the estimated snapshot size. The snapshot that cleaning writes when it deletes
-        // the log's start describes an earlier state. While a queue drains, that earlier state is larger than the
-        // present one.
+        // While the disk is full, never lower the estimated snapshot size. When cleaning deletes the start of the log,
+        // it writes a snapshot of an earlier state, not of the present one. While a queue drains, the earlier state is
+        // the larger one.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

@@ -35,8 +35,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     // The first indexes of the locators that could not be written. They are tried again after all others.
     let mut failed = BTreeSet::new();
     loop {
-        // If locators were deleted to free space, write new ones only when there is more free space than the deletion
-        // has freed. Otherwise the same files would be written and deleted again and again.
+        // `released_bytes` is the size of the locators that were deleted to free space. Write new locators only if
+        // plenty of space would remain after using twice that size. Otherwise the same files would be written and
+        // deleted again and again.
         let done = if !has_room(&replica, 2 * released_bytes) {
             replica.await_period(PERIOD).await;
             release_if_scarce(&replica)
@@ -86,8 +87,8 @@ fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclus
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
-    // Write no locator while the state is incomplete, or if only a few topics share the log. With few topics, each is
-    // dense (see `DENSE_BYTES`) and gets no rows, so a scan would find few records to list.
+    // Write no locator while the state is incomplete, or if only a few topics share the log. With few topics, each
+    // topic has more than `DENSE_BYTES` in a segment. A locator omits such topics, so it would be almost empty.
     if !state.is_complete() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
         return None;
     }

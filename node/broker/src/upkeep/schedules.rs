@@ -90,7 +90,7 @@ fn action(known: &Scheduled, now_ms: i64) -> Result<ScheduleAction, CronError> {
 
 /// Returns whether cluster time has jumped back so far that the schedule's next run must be recomputed. A cron schedule
 /// ignores a jump of up to `CORRECTION_MS`, because recomputing could repeat a run. An interval schedule is not tied to
-/// times of day, so it ignores only a jump of up to about one interval.
+/// times of day, so it is recomputed as soon as the jump exceeds about one interval.
 fn is_set_back(known: &Scheduled, now_ms: i64) -> bool {
     let tolerated_ms = match known.schedule.times {
         Times::EveryMs(ms) => ms.cast_signed().clamp(SMALLEST_STEP_MS, CORRECTION_MS),
@@ -274,8 +274,8 @@ pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: 
         extras.key.clone_from(&schedule.key);
         if known.belongs_to_queue() {
             extras.job_op = Some(Box::new(JobOp::Enqueue(Terms::default())));
-            // Use the job's headers only if they fit. A schedule declared with `--topic` may already be at the header
-            // limit.
+            // Add the job-specific headers only if all headers then stay within the limit. The headers of a schedule
+            // that was declared with `--topic` may already be at that limit.
             let headers = schedule.job_headers();
             if check_headers(&headers).is_ok() {
                 record.headers = headers;

@@ -41,8 +41,8 @@ const PERIOD: Duration = Duration::from_millis(50);
 /// to these bounds.
 const SHORTEST_TICK_MS: u64 = 1_000;
 const LONGEST_TICK_MS: u64 = 60_000;
-/// The maximum number of due delayed records in one log entry. The limit applies once to records timed by the
-/// replicated clock, and once to records timed by cluster time.
+/// The maximum number of due delayed records in one log entry. Records timed by the replicated clock and records timed
+/// by cluster time are counted separately, so an entry can have this many of each kind.
 const RELEASES: usize = 256;
 /// About the size of a delayed record without its body.
 const RELEASE_BYTES: u64 = 256;
@@ -220,8 +220,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         state.consumers.wake_ms(),
         state.consumers.retry_ms(state.clock_ms),
     ];
-    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. While the disk is full, answers are
-    // accepted only for the jobs of queues, and not for the records of other groups.
+    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Only queues can make progress then:
+    // a full disk accepts the workers' answers for jobs, but not their answers for the records of other groups.
     let of_groups = of_groups
         .into_iter()
         .flatten()
@@ -244,8 +244,8 @@ fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Or
     let space = &replica.disk_space;
     let within = |max_bytes: u64| {
         let due = |bytes| due_records(&replica.state.read(), clock_ms, cluster_us, bytes);
-        // Keep the log entry below half of the smallest step of cleaning, because cleaning cannot split an entry. A
-        // single record that is larger is still returned, alone.
+        // Keep the log entry below half of `smallest_step`, the size of the smallest cleaning step, because cleaning
+        // cannot split an entry. If the first due record alone exceeds that size, return only that record.
         let (mut all, small) = (due(max_bytes), due(max_bytes.min(space.smallest_step() / 2)));
         all.truncate(1);
         if all.first() == small.first() { small } else { all }

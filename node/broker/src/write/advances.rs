@@ -17,8 +17,8 @@ use crate::rpc::link::Link;
 
 /// Maximum number of kept requests. Further requests are refused, so their deliveries need a separate commit.
 const MAX_KEPT: usize = 128;
-/// Only this many records of a batch are compared with the waiting advance requests, to find the requests that they
-/// satisfy.
+/// For each batch, the leader looks for messages that a waiting advance request asks for. It looks only at this many
+/// records from the start of the batch.
 const COMPARED_RECORDS: usize = 32;
 /// How long the leader remembers an expired advance request. During this time, the requesting node can still learn that
 /// its request was never appended.

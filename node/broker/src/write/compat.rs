@@ -51,9 +51,9 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        // A new leader must first apply the existing log, which may contain a switch to a newer format. If the leader
-        // missed that switch, it would encode the records in an old format, which omits their senders (the names of
-        // their connections).
+        // If this node has just become leader, wait until it has applied the existing log, which may contain a switch
+        // to a newer format. Otherwise it could encode the records in an old format, which omits their senders (the
+        // names of their connections).
         let drops_senders = || {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())
@@ -108,9 +108,9 @@ impl Batcher {
         self.raft.votes_in(term) && !batch.is_abandoned()
     }
 
-    /// Switches the log to the format `wanted`, and returns `batch`. If a member blocks the switch, `otherwise` is the
-    /// fallback format, and the records that need a newer one are refused. Returns `None` if all submitters have been
-    /// answered.
+    /// Switches the log to the format `wanted`, and returns `batch`. If a member blocks the switch, refuses the records
+    /// that need a newer format than both `otherwise` and the current one, and returns the rest of the batch. Returns
+    /// `None` if all submitters have been answered.
     async fn switch_for(
         &self,
         term: u64,

@@ -145,7 +145,7 @@ impl DiskSpace {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
         // Keep enough space for one whole step of cleaning. A step that ends in the middle of a log file frees no disk
-        // space, and there must still be space for the next step.
+        // space, so it makes no room for the next step. That room must already be there.
         let step_bytes = reserved.step_bytes + self.growth_bytes.load(Relaxed);
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
@@ -221,8 +221,8 @@ impl DiskSpace {
     }
 
     /// Returns whether this follower agrees to replace its log with a snapshot from `leader`, using its reserved space.
-    /// The follower refuses if its log is too small to free much space, because after the replacement it lacks its
-    /// records for a while.
+    /// After the replacement, the follower lacks its records for a while. So it refuses if its log is too small for the
+    /// freed space to be worth that.
     pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
     }
@@ -319,9 +319,9 @@ impl DiskSpace {
     }
 }
 
-/// Lowers the reported capacity to the log's size if a user quota seems to be exhausted. The file system's free space
-/// does not reflect quotas. So a quota is assumed if the disk is full but reports more than four times `reserve_bytes`
-/// of room.
+/// Lowers the reported capacity to the log's size if a user's disk quota seems to be exhausted. The file system's free
+/// space does not reflect quotas. So an exhausted quota is assumed if the disk counts as full although it reports more
+/// than four times `reserve_bytes` of room.
 fn within_quota(mut report: DiskReport, reserve_bytes: u64) -> DiskReport {
     if report.is_full() && report.room_bytes() > 4 * reserve_bytes {
         report.capacity_bytes = report.log_bytes;

@@ -109,9 +109,9 @@ impl Forwarder {
             let Some(mut batch) = batch.within_format(readable) else {
                 continue;
             };
-            // Encode in at least `REVOCATIONS_FORMAT` if the leader can read it, so that the records carry their
-            // senders. The cluster may have switched to that format before this node knows. A newer format does no
-            // harm, because the leader re-encodes the records for the log.
+            // If the leader can read `REVOCATIONS_FORMAT`, encode in at least that format, because older formats omit
+            // the records' senders. The cluster may already have switched to that format without this node knowing.
+            // Using too new a format does no harm, because the leader re-encodes the records for the log.
             let format = if readable >= REVOCATIONS_FORMAT {
                 format.max(REVOCATIONS_FORMAT)
             } else {

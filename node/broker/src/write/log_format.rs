@@ -54,7 +54,7 @@ pub(crate) enum Switch {
     Undecided,
 }
 
-/// The member that prevents a switch, and what to do.
+/// A member that prevents a switch of the log format, and the reason. Its text says what the operator can do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlockingMember {
     #[error("{0} runs with {PIN_VARIABLE}={1}: restart it without this variable")]
@@ -176,10 +176,10 @@ impl LogFormat {
         format!("this request needs log format {format}, but {obstacle}")
     }
 
-    /// Returns why the node `id` must not become a member.
+    /// Returns an error text if the node `id` must not become a member, because it does not accept the log's format.
     pub(crate) fn join_refusal(&self, id: RaftId, name: &str) -> Option<String> {
-        // Take the format from the log files rather than from the state, because the files' version rises before the
-        // state has applied the switch.
+        // Take the format from the log files rather than from the state. During a switch, the files have the new format
+        // before the state does.
         let format = self.log.version();
         let max = self.local.peer_formats.of(id).unwrap_or(MaxFormat::of_frames(1));
         Some(match BlockingMember::of(name, Some(max), format)? {

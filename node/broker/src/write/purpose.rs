@@ -121,9 +121,9 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurp
     }
 }
 
-/// Returns the purpose of delivering delayed messages. In any topic, a delivery may use the reserve, because the
-/// delivered copy replaces its original. Returns `None` before log format 4, where cleaning could free the original
-/// only by copying the whole log.
+/// Returns the purpose of delivering delayed messages. From log format 4 on, such a delivery may use the reserve in any
+/// topic, because the delivered copy replaces the original record. In older formats, cleaning could free the original
+/// only by copying the whole log, so this returns `None`.
 pub(crate) fn of_releases(state: &State) -> Option<WritePurpose> {
     (state.log_format() >= 4).then_some(Storing)
 }
@@ -135,7 +135,8 @@ pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option
         // Accept a `Leave` on a full disk even if the topic is not a queue. That costs little space, because each group
         // member or pull leaves only once.
         WorkAction::Leave { .. } => return Some(Expiry),
-        // Allow declaring a new queue: a worker must declare the queues of its follow-up jobs before it can finish.
+        // Let the declaration of a new queue use the reserve. A job that adds follow-up jobs can finish only after its
+        // worker has declared their queues.
         WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {
             return (state.log_format() >= 4).then_some(Storing);
         }

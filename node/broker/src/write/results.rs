@@ -91,7 +91,8 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
         |topic| state.topics.get(topic).map_or(0, Topic::bytes),
         result.size_bytes() as u64,
     );
-    // Keep the result if its whole topic is too small to be worth cleaning.
+    // Return false if the result's whole topic is too small to be worth cleaning. Dropping the result would gain too
+    // little.
     if bytes_of(&result.topic) + bytes < space.least_gain() {
         return false;
     }
@@ -106,8 +107,9 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
 pub(super) struct Results {
     /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
     waiting: Option<(Instant, Instant)>,
-    /// Like `waiting`, for the results that parent jobs await. A single result that fits does not reset these times.
-    /// Otherwise the queue would stall again each time that cleaning frees a little space.
+    /// Like `waiting`, for the results that parent jobs await. Unlike `waiting`, these times are not reset when a
+    /// single result fits. Otherwise the wait would start again, and stall the queue, each time that cleaning frees a
+    /// little space.
     shortage: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
@@ -160,8 +162,8 @@ impl Results {
                         space.budget(WritePurpose::LargeResult),
                     );
                     let is_dropped = if is_awaited {
-                        // If cleaning will not be able to free this result (`stays`), require extra space. The parent
-                        // jobs still need space for their steps and dead letters.
+                        // If this result would keep the disk full even after cleaning (`stays`), store it only if extra
+                        // space remains. The parent jobs need that space for their steps and dead letters.
                         let lacks_room =
                             budget < needed_bytes + bytes + u64::from(stays) * space.smallest_step();
                         if lacks_room && self.note_shortage() < PATIENCE_OF_PARENTS {

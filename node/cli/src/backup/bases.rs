@@ -117,8 +117,8 @@ impl Follower<'_> {
             parts.last_checksum = Some(entry.checksum());
         }
         parts.follows_gap = parts.follows_gap || !self.await_pieces();
-        // Check the claim, because another writer that has taken over deletes the parts of an unfinished base. Ignore an
-        // unreadable head here: `watch` reports that error.
+        // Check that no other writer has taken over the store, because a new writer deletes the parts of an unfinished
+        // base. Ignore an unreadable head file here: `watch` reports that error.
         if let Err(error) = claim::check(self.store)
             && (error.is::<WouldMixBackups>() || error.is::<Changed>())
         {
@@ -145,7 +145,7 @@ impl Follower<'_> {
         .map(drop)
     }
 
-    /// Registers a new base. If the backup has no position from which to fetch further log entries, it continues after
+    /// Registers a new base. If the backup has no position in the log yet, it will fetch the log entries that follow
     /// this base. Returns whether the base follows a gap in the backed-up log.
     fn begin_base(&self, base: Moment, is_own: bool) -> anyhow::Result<bool> {
         let mut progress = self.progress.lock();
@@ -163,8 +163,11 @@ impl Follower<'_> {
         Ok(progress.restorable().is_none() || progress.mending.is_some())
     }
 
-    /// Waits for the stored pieces to reach the new base, and returns false on a timeout. After a crash, the next writer
-    /// continues after the base. So without this wait, the moments between the last piece and the base could be lost.
+    /// Waits until the stored pieces (files of log entries) reach the new base's last entry. Returns false on a
+    /// timeout.
+    ///
+    /// After a crash, the next writer fetches only the entries after the base. So without this wait, the moments
+    /// between the last stored piece and the base might never become restorable.
     fn await_pieces(&self) -> bool {
         let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
         while !has_reached() && began.elapsed() < PIECES_PATIENCE && self.pause(PAUSE / 5) {}
@@ -198,8 +201,9 @@ impl Follower<'_> {
         }
     }
 
-    /// Retries one request of a base, because restarting the whole base is expensive. Never returns a [`PermanentError`],
-    /// because the error may concern only one file.
+    /// Retries one request to the store while a base is taken, because restarting the whole base is expensive. A
+    /// [`PermanentError`] is returned as an ordinary error, because it may concern only one file and must not end the
+    /// backup.
     fn persist<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut attempt = 1;
         loop {

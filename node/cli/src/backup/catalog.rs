@@ -43,7 +43,7 @@ pub(super) struct Head {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Extent {
     pub newest: Option<Moment>,
-    /// Files before this log index are left only if they could not be deleted.
+    /// The backup keeps no files from before this log index. An older file exists only if its deletion failed.
     #[serde(default)]
     pub kept_from: u64,
 }
@@ -92,12 +92,12 @@ pub(super) struct Catalog {
     /// The files of bases that have no [`PARTS`], and files that were being written.
     pub leftovers: Vec<String>,
     pub extent: Extent,
-    /// A running writer may not update the head for up to this long after the newest moment.
+    /// How many seconds may pass after the newest moment before a running writer updates the head file again.
     pub silence_s: Option<u8>,
 }
 
 impl Head {
-    /// The inner error says that the file is damaged.
+    /// Reads the head file. Returns `None` if it is missing, and the inner error if it is damaged.
     pub(super) fn read(store: &Store) -> anyhow::Result<Option<serde_json::Result<Self>>> {
         Ok(store.get(HEAD)?.map(|bytes| serde_json::from_slice(&bytes)))
     }
@@ -259,8 +259,8 @@ impl Catalog {
             .collect()
     }
 
-    /// If the time `us` is at most `silence_s` after the backup's last moment, returns the time of that moment. While a
-    /// cluster is idle, the writer may not have recorded so recent a time yet.
+    /// Returns the time of the backup's last moment, if `us` is later than that moment by at most `silence_s`. While a
+    /// cluster is idle, the writer records the current time only now and then, so it may not have recorded `us` yet.
     pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
         let (end_us, silence_s) = (self.end()?.time_us, self.silence_s?);
         (1..=i64::from(silence_s) * 1_000_000)
@@ -318,7 +318,8 @@ impl Catalog {
     pub(super) fn outdated(&self, since_us: i64) -> (Vec<Moment>, Vec<Listed>) {
         let bases = || self.bases.keys().copied();
         let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
-        // If a range ends at a gap, and its last moment is before `since_us`, keep the next base instead.
+        // If the pieces after the chosen base end before `since_us`, that base restores no wanted moment. Keep the
+        // first base after the gap instead, if there is one.
         if let Some(end) = kept
             .map(|base| self.reach(base))
             .filter(|end| end.time_us < since_us)

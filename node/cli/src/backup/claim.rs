@@ -27,8 +27,8 @@ use crate::output::warn;
 /// The heartbeat interval for a bucket. A beat takes three requests, so the bucket gets 8,640 requests a day.
 const BUCKET_BEAT: Duration = Duration::from_secs(30);
 const FOLDER_BEAT: Duration = Duration::from_secs(2);
-/// A writer counts as stopped if its head in a bucket has not changed for this long. Older writers use the same beat
-/// interval for a bucket as for a folder.
+/// A writer counts as stopped if its head file in a bucket has not changed for this many seconds. Writers of older
+/// releases have no separate heartbeat interval for buckets, and use the one for folders.
 const BUCKET_SILENCE_S: u8 = 50;
 const FOLDER_SILENCE_S: u8 = 6;
 /// How long a new writer waits to detect a competing writer. A writer that started at the same moment will have written
@@ -40,8 +40,8 @@ const SETTLING: Duration = Duration::from_millis(300);
 #[error("{0}")]
 pub(super) struct WouldMixBackups(pub String);
 
-/// The store holds the backup of another cluster. A writer that is just starting exits. A running writer waits, and writes
-/// nothing meanwhile.
+/// The error that the store holds the backup of another cluster. If the writer is just starting, it exits. If it is
+/// already running, it waits and writes nothing meanwhile.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{place} has the backup of the cluster {found}, and the nodes are in the cluster {own}, which is not backed up there; a restored cluster is a new one, too: start `wiber backup --follow` in another place, or move the old backup away"

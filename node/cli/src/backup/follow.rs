@@ -76,7 +76,8 @@ pub(super) fn run(roster: Roster, store: Store, keep: Duration) -> anyhow::Resul
             error = Box::pin(roster.follow()) => denial = Some(error),
         }
         stops.store(true, Relaxed);
-        // Every file is written whole or not at all, so the process can end at any moment.
+        // Wait only a limited time for the last entries to be stored. Exiting in the middle of a write is safe, because
+        // every file is written whole or not at all.
         end.unless(tokio::time::timeout(LAST_ROUND, result)).await?.ok()
     });
     // Leak the runtime instead of dropping it, because the threads may still use it.
@@ -152,7 +153,8 @@ fn follow(
         if let Changed::Lost { key, .. } = changed {
             lost = Some(key);
         }
-        // Pause before claiming the store again, because the head file may have been written just now.
+        // Pause before claiming the store again. The claim rewrites the head file, which may have been written just
+        // now, and some servers refuse frequent writes of one key.
         thread::sleep(ROUND / 2);
     }
     Ok(())

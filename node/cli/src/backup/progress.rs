@@ -16,8 +16,8 @@ use crate::output::warn;
 /// pieces are larger than both the base and [`FEW_BYTES`].
 const BASE_PERIOD: Duration = Duration::from_hours(24);
 const FEW_BYTES: u64 = 256 << 20;
-/// Maximum number of remembered pieces whose upload has failed. If further such pieces exist in the store, the next start
-/// finds them.
+/// Maximum number of pieces that are remembered because their upload failed. Such a piece may exist in the store
+/// anyway. Pieces beyond this limit are forgotten, and the next start finds them in the store.
 const MAX_DOUBTFUL: usize = 10_000;
 
 pub(super) fn micros(time: Duration) -> i64 {
@@ -29,7 +29,8 @@ pub(super) struct Progress {
     /// `(last backed-up entry, its checksum)`. The entry is either stored already, or part of the base that is being taken.
     /// `None` until a base has begun.
     pub position: Option<(Moment, Option<u32>)>,
-    /// The log index from which the pieces have no gap. They can be restored once a base ends at or after this index.
+    /// The log index from which the stored pieces have no gap. These pieces become restorable once a base ends at or
+    /// after this index.
     pub unbroken_from: u64,
     /// The last entry of the newest base that this writer has begun.
     pub base_index: u64,

@@ -156,7 +156,7 @@ pub(crate) struct Entries<'a, R> {
     /// The entries that were read and not returned yet. `last` is the most recently read entry.
     ahead: VecDeque<Entry>,
     last: Option<Entry>,
-    /// The first of the entries that were returned although their time is not known yet.
+    /// The index of the first entry that was returned although its time is not known yet.
     unconfirmed: Option<u64>,
     has_ended: bool,
 }
@@ -350,8 +350,8 @@ impl Catalog {
             .filter(|base| reaches(self.reach(*base)))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
-            // Also try the next later base. It may work, because a base contains all log entries from the start of its
-            // log (its cut) on.
+            // Also try the first base that ends at or after the wanted entry. A base contains all log entries since its
+            // cut (the start of its log), so the restore may be able to stop in the middle of that base.
             bases.extend(self.bases.keys().find(|base| !is_before(**base)));
         }
         if !bases.is_empty() {

@@ -125,8 +125,9 @@ impl Roster {
             known.learned.retain(|node| has(&members, node));
             known.members = members;
         }
-        // Drop configured nodes that are not in service. The address of a former member would add a timeout to each request,
-        // and could outvote the nodes of a restored cluster.
+        // Once members have been learned from the cluster, use a configured node only if it is in service. The address
+        // of a former member would add a timeout to each request. Former members could also outnumber the nodes of a
+        // restored cluster, so that the wrong cluster is chosen.
         let given = asked.iter().zip(&answers).filter(|(node, answer)| {
             has(&known.given, node)
                 && (answer.as_ref().is_ok_and(|answer| answer.is_in_service) || known.learned.is_empty())
@@ -153,8 +154,8 @@ async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> 
         .is_none_or(|status| status.out_of_service.is_none());
     let line = status.and_then(|status| {
         let mut line = NodesLine::of_status(status.cluster_id, &status.members)?;
-        // Ignore the listed members if none has an address that was asked: the status of a copied cluster can still
-        // list the addresses of the original.
+        // Ignore the member list if none of its addresses is among the addresses that were asked. If a cluster was
+        // copied to other machines, its status can still list the addresses of the original cluster.
         let lists_itself = line.nodes.iter().any(|member| member.id == status.id);
         if lists_itself && !line.nodes.iter().any(|member| has(asked, member)) {
             line.nodes.clear();

@@ -19,8 +19,8 @@ const FOLDER_PACE: (Duration, u64) = (TURN, 120_000);
 
 const TURN: Duration = Duration::from_secs(1);
 
-/// A new base is taken after this many failed reads of one file. The threshold triples each time, so that a store from which
-/// no base can be read does not fill up with bases.
+/// A new base is taken after this many failed reads of one file. The threshold triples with each such base. Otherwise a
+/// store in which every read fails would fill up with bases.
 const FAILED_READS: u32 = 3;
 
 /// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS`].

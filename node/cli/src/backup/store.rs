@@ -107,8 +107,8 @@ impl Store {
         listed.with_context(|| format!("cannot list {self}"))
     }
 
-    /// Returns the size and time of each of the sorted `keys`, or `None` for a missing file. A bucket answers only for the first keys: as many
-    /// as one page of its listing covers.
+    /// Returns the size and time of each of the sorted `keys`, or `None` for a missing file. For a bucket, the result
+    /// can be shorter than `keys`: it covers only the keys within one page of the bucket's listing.
     pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<FileMetadata>>> {
         let sizes = match self {
             _ if keys.is_empty() => Ok(Vec::new()),

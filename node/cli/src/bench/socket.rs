@@ -56,8 +56,8 @@ impl Socket {
 }
 
 impl Read for Socket {
-    /// `buffer` needs space for two TLS records of 16 KiB. Otherwise decrypted bytes may remain, which `poll` does not
-    /// report.
+    /// Reads received bytes into `buffer`, which must have space for two TLS records of 16 KiB. With a smaller buffer,
+    /// decrypted bytes could stay behind in the TLS layer, where `poll` does not see them.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else {
             return self.tcp.read(buffer);

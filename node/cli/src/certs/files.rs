@@ -52,7 +52,7 @@ impl Drop for Draft {
     }
 }
 
-/// Creates the folder if it is missing. Git ignores the secrets in a new folder.
+/// Creates the folder if it is missing. A new folder gets a `.gitignore` that excludes the keys and passwords.
 pub(super) fn create_dir(dir: &Path) -> anyhow::Result<()> {
     if dir.exists() {
         return Ok(());

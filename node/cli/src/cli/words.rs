@@ -12,7 +12,7 @@ const TEXT_HINT: &str = "if it is part of the message, put `--` before the messa
 enum Kind<'a> {
     Text,
     Help,
-    /// One or more options. The next word is the value of the option in this field.
+    /// One or more options. If the field is set, it is the option that takes the next word as its value.
     Options(Option<&'a Arg>),
     Unknown,
 }
@@ -49,7 +49,9 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
             Kind::Text => texts.push(word),
             Kind::Unknown => return Err(format!("unexpected argument '{shown}' found ({hint})")),
             Kind::Help => {
-                // A final `--help` always asks for help, because people add it to the end of a complete command.
+                // Remember a help flag that may have been meant as message text: `-h` anywhere, or `--help` before
+                // further words. A final `--help` always asks for help, because people add it to the end of a complete
+                // command.
                 help = help.or((shown == "-h" || words.peek().is_some()).then_some(shown));
                 options.push(word);
             }
@@ -168,7 +170,8 @@ fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
         };
         if option.get_action().takes_values() {
             let value = &name[at + 1..];
-            // Only a header and a template can contain white space: `-Hkind=a b`, `-f%o %s`.
+            // Decide whether the rest of the word is this option's value. With white space in it, it must look like a
+            // header or a template, as in `-Hkind=a b` or `-f%o %s`.
             let is_value = match value.split_once(char::is_whitespace) {
                 Some(_) if option.get_id() == "format" => value.contains(['%', '\\']),
                 Some((first, _)) => {

@@ -78,7 +78,7 @@ fn remarks(clock: &ClockStatus) -> Cell {
 
 fn injected(fault: &InjectedFault) -> String {
     let mut chosen = Vec::new();
-    // If both values are 0, the skew is printed, so that the text is not empty.
+    // Print the skew if it is not 0. Also print it if both skew and drift are 0, so that the text is not empty.
     if fault.skew_ms != 0.0 || fault.drift_ppm == 0.0 {
         chosen.push(units::chosen_offset(fault.skew_ms));
     }

@@ -319,8 +319,9 @@ fn place(consumer: &Consumer, state: Option<&ConsumerState>) -> SourceConsumer {
         for (&offset, pending) in state.pending.iter().take(MAX_UNACKNOWLEDGED + 1) {
             let again = state.redelivered.get(&offset).copied().unwrap_or(0);
             let began_ns = u128::try_from(pending.timestamp).unwrap_or(0);
-            // Do not wait for the acknowledgement timeout, because the message's worker has stopped. The message waits
-            // only for a backoff, or for a delay that the worker requested.
+            // Compute when the message is redelivered. Its worker has stopped, so waiting for the acknowledgement
+            // timeout would be pointless. The message waits only for a backoff, or for a delay that the worker
+            // requested.
             let wait = backoff
                 .iter()
                 .take(usize::try_from(again + 1).unwrap_or(usize::MAX))

@@ -90,8 +90,8 @@ impl Stream {
         self.config["max_age"].as_u64() > Some(0) || self.config["allow_msg_ttl"] == true
     }
 
-    /// Returns why the stream's messages would exceed its size limit in Wiber, if they would. Wiber counts the bytes of
-    /// a memory stream as those of a file stream.
+    /// Returns an error text if the stream's messages would exceed its `max_bytes` in Wiber. That can happen to a
+    /// memory stream, because Wiber counts each message with the larger overhead of a file stream.
     pub(super) fn misfit(&self) -> Option<String> {
         const MORE_PER_MESSAGE: u64 = 18;
         let (most, needed) = (

@@ -27,7 +27,7 @@ pub(super) struct Target<'a> {
     own: OwnCluster,
     /// The node that has done the last step.
     current: Cell<Option<usize>>,
-    /// The log index in the last answer. The first step changes nothing, so it needs no index.
+    /// The log index in the last answer. `None` during the first step, which changes nothing and so needs no index.
     applied_index: Cell<Option<u64>>,
 }
 
@@ -56,7 +56,8 @@ impl<'a> Target<'a> {
         };
         put!(&mut body, request);
         let (body, mut at) = (body.freeze(), self.current.get().unwrap_or(0));
-        // `PATIENCE` and `PAUSE` limit the number of attempts, so all names in `lost` fit into one revocation.
+        // `lost` collects the names of the earlier attempts, which each retry revokes. `PATIENCE` and `PAUSE` limit the
+        // number of attempts, so all names fit into one revocation.
         let (mut attempt, mut lost) = (0, Vec::new());
         loop {
             attempt += 1;

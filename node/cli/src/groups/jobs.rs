@@ -125,7 +125,7 @@ impl Harms {
     }
 }
 
-// A group or a NATS consumer. clap would print a doc comment as the help of the command.
+// A group or a NATS consumer. This is no doc comment, because clap would print a doc comment as the command's help.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Consumer {
     /// The queue, the group's topic, or the stream of a NATS consumer

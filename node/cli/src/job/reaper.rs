@@ -60,8 +60,8 @@ impl Reaper {
 impl Running<'_> {
     fn tell(&self, change: &str) {
         if let Some((mut pipe, group)) = self.reaper.0.as_ref().zip(self.group) {
-            // Ignore a write error. A supervisor that stops the worker may have killed the shell; such a supervisor
-            // kills the jobs, too.
+            // Ignore a write error. It means that the shell is gone, for example because a supervisor has killed it
+            // while stopping the worker. Such a supervisor kills the jobs, too.
             drop(pipe.write_all(format!("{change} {}\n", group.as_raw_nonzero()).as_bytes()));
         }
     }

@@ -1,4 +1,4 @@
-//! Keeps the start and the end of a command's stderr, as much as fits into the job's record.
+//! Keeps the start and the end of a command's stderr, as much as can be stored as a job's error.
 
 use wiber_protocol::job::{MAX_JOB_ERROR_BYTES, kept_error};
 

@@ -1,4 +1,4 @@
-//! `wiber jobs show`: prints the record of one job.
+//! `wiber jobs show`: prints the details of one job.
 
 use anyhow::Context as _;
 use clap::Args;

@@ -37,7 +37,8 @@ impl SignalOptions {
             content_type: self.content_type.clone(),
         };
         let job = client.job(&self.queue.name, &self.id);
-        // Ignore errors here. The record is only needed for the hint below, and sending the signal reports the same errors.
+        // Ignore errors here. The job's details are needed only for the hint below, and sending the signal reports the
+        // same errors.
         let asleep = job.get().await.ok().flatten().and_then(|record| record.sleeps_in);
         let is_known = job
             .signal(&signal)

@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Deserialize)]
 struct Detail {
     detail: String,
-    /// Whether it is certain that nothing was changed. Nodes of earlier versions do not say that.
+    /// Whether it is certain that nothing was changed. Nodes of earlier versions do not send this field.
     #[serde(default)]
     unchanged: bool,
 }
@@ -181,7 +181,8 @@ async fn ask(
     request: &ChangeRequest,
     hint: Option<&StartHint>,
 ) -> anyhow::Result<Answer> {
-    // Check first that the node answers and knows a leader: the request itself can take long.
+    // First check that the node answers and knows a leader. The change request itself can take long, so it would not
+    // reveal these problems quickly.
     let unchanged = true;
     let seen_index = match own_list_of(node, own, LOOK_PAUSE).await {
         Err(reason) => return Ok(Answer::NotSent(reason)),
@@ -202,7 +203,7 @@ async fn ask(
         answer = admin::fetch(node, post, CHANGE_TIMEOUT) => answer,
         end = watch(node, hint) => match end {
             End::Silent => return Ok(Answer::Lost("it no longer answers".to_owned())),
-            // Dropping the request cancels it.
+            // Returning drops the pending HTTP request, which cancels the change.
             End::UnknownNode(reason) => bail!(reason),
         },
     };

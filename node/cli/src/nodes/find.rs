@@ -26,8 +26,8 @@ pub(crate) fn config_from_environment() -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
-/// Returns the configuration file of the current folder. A folder that the user may not read has none, because `sudo -u`
-/// often leaves a command in such a folder.
+/// Returns the configuration file of the current folder. If the user may not read the folder, returns `None` instead of
+/// failing, because `sudo -u` often runs a command in such a folder.
 pub(crate) fn config_in_current_folder() -> Option<PathBuf> {
     [DEFAULT_CONFIG, "cluster.yaml"]
         .into_iter()

@@ -126,8 +126,8 @@ pub(crate) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
     None
 }
 
-/// Asks a node for its cluster on both ports. The first release names it only on the admin port, which some users must
-/// not read.
+/// Asks a node for its cluster id, on both the client port and the admin port. Both are needed: the first release
+/// reports the id only on the admin port, but some users have no right to read that port.
 async fn ask(node: &NodeSpec) -> Option<NodesLine> {
     tokio::select! {
         biased;

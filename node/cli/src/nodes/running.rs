@@ -42,7 +42,7 @@ impl RunningCluster {
             let path = folder.join(format!("{:016x}.json", rand::random::<u64>()));
             let file = File::create_new(&path)?;
             let mut registration = Registration { path, file };
-            // Lock the file before writing it, because readers delete a complete file that has no lock.
+            // Lock the file before writing it. A reader that found it complete but unlocked would delete it as stale.
             registration.file.lock()?;
             registration.file.write_all(&serde_json::to_vec(self)?)?;
             Ok(registration)

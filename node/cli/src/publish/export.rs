@@ -35,8 +35,9 @@ pub(crate) struct ExportOptions {
     nodes: NodesOptions,
 }
 
-/// In a topic that replaces keys, the export also follows new writes. It gives up after `CHASED_ROUNDS` times the topic's
-/// record count, where the count is taken to be at least [`CHASED_RECORDS`].
+/// In a topic where a new record replaces the old one of its key, the export also reads the records that are written
+/// while it runs. So that it ends, it gives up after `CHASED_ROUNDS` times as many records as the topic has. A small
+/// topic counts as having [`CHASED_RECORDS`] records.
 const CHASED_ROUNDS: u64 = 4;
 const CHASED_RECORDS: u64 = 100_000;
 
@@ -159,8 +160,8 @@ async fn export_topic(
             page.high_watermark >= end.unwrap_or(0),
             "{name} was replaced during the export"
         );
-        // If the topic replaces keys, keep extending `end`. A key that is replaced during the export moves past the original
-        // end.
+        // If the topic keeps only the newest record of each key, move `end` to the current high watermark. A key that
+        // is written during the export loses its old record, and its new record lies beyond the original end.
         (next, end) = (
             page.next_offset,
             end.filter(|_| !replaces).or(Some(page.high_watermark)),

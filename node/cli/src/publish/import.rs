@@ -37,7 +37,8 @@ use crate::{
     topic,
 };
 
-/// An atomic batch has up to 1,000 messages, and the next line can add a record and two marks.
+/// A batch is sent once it has this many messages. An atomic batch may have 1,000, and one more input line can add up
+/// to three: a record and two marks.
 const BATCH_MESSAGES: usize = 998;
 /// The description that a topic has until the import sets its limits. A repeated import recognises an unfinished topic by
 /// this text.
@@ -275,8 +276,9 @@ impl Import {
     }
 }
 
-/// Creates a topic. If the topic refuses records at its limits, it is created without limits, because the export may have
-/// more records than the limits allow. The limits are then returned, for the caller to set after the import.
+/// Creates a topic. If the topic's settings make it refuse records at its limits, it is created without limits, because
+/// the export may have more records than the limits allow. The function then returns the limits, for the caller to set
+/// after the import.
 async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, TopicChanges)>> {
     let known = serde_json::json!(TopicPolicy::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {

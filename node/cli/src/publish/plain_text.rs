@@ -67,8 +67,8 @@ impl PlainText {
                 .decoder
                 .insert(Decoder::detect(&start))
                 .decode(&start, is_last);
-            // Detect a wrong guess of UTF-16: text in another encoding that is misread as UTF-16 yields characters from
-            // U+2000 up.
+            // Warn if the input was only guessed to be UTF-16, and the guess may be wrong. Text in another encoding
+            // that is misread as UTF-16 yields characters from U+2000 up.
             let decoded = String::from_utf8_lossy(&text);
             if !self.is_json
                 && text != start

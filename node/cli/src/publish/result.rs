@@ -9,7 +9,8 @@ use crate::{
     output::{print, print_bytes},
 };
 
-/// Waits for the result of a stored job and prints it: its value unchanged, or with `--json` its record.
+/// Waits for the result of a stored job, and prints the result unchanged. With `--json`, prints the job's details
+/// instead.
 pub(super) async fn print_result(
     client: &Client,
     options: &PubOptions,

@@ -61,7 +61,8 @@ impl Gap {
             }
         } else if entry.kind == EntryKind::Upkeep && !Upkeep::is_chunk(&payload) {
             self.format = self.format.max(Upkeep::log_format(&payload));
-            // Exclude the time in this gap entry, because an earlier restore has already accounted for it.
+            // A `Gap` entry comes from an earlier restore, which has already accounted for this time. Add the time to
+            // `lead_ms`, so that it is not counted again.
             if let Upkeep::Gap(ms) = Upkeep::decode(payload)? {
                 self.lead_ms = self.lead_ms.map(|lead_ms| lead_ms.saturating_add_unsigned(ms));
             }

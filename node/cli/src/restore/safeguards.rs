@@ -59,8 +59,8 @@ impl Deletions {
     }
 }
 
-/// Deleting a queue leaves its dead-letter and result topics behind. This function lets the restore replace such a topic if
-/// the topic's newest record is in the backup.
+/// Lets the restore replace a leftover dead-letter or result topic, if that topic's newest record is in the backup.
+/// Such topics stay behind when their queue is deleted.
 pub(super) async fn compare_leftovers(
     nodes: &[NodeSpec],
     export: &mut Export,

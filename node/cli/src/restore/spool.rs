@@ -21,7 +21,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Address, State};
 
-/// A block ends at this size. Notes and delayed messages are read out of order, so their blocks are small.
+/// A block ends at this size. Blocks of notes and delayed messages end at the smaller size below, because these records
+/// are read out of order.
 const BLOCK_BYTES: usize = 64 << 10;
 const SMALL_BLOCK_BYTES: usize = 1 << 10;
 const RECORD_BYTES: usize = 64;

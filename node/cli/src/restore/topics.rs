@@ -185,8 +185,8 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
     Ok((state, spool, gap, deletions))
 }
 
-/// Returns whether the restore may need `record`. The answer is not exact, because only the end of the backup shows which
-/// dead letters and results belong to `topics`.
+/// Returns whether the restore may need `record`. May return true for a record that turns out not to be needed, because
+/// only the end of the backup shows which dead letters and results belong to `topics`.
 fn may_be_needed(record: &Record, topics: &[String]) -> bool {
     let owner = match Command::of(record) {
         _ if *record.topic != *NOTES_TOPIC => &record.topic,

@@ -72,8 +72,8 @@ pub(super) fn awaited(report: &super::Report<'_>, is_configured: bool) -> Vec<St
         .collect()
 }
 
-/// Returns the members whose `cluster.yaml` the leader has not yet compared with its own, although it could. Until that
-/// comparison, the retention setting is not final.
+/// Returns the members whose `cluster.yaml` the leader has not yet compared with its own. Members that do not answer or
+/// do not report their configuration are left out. Until the comparison is done, the retention setting is not final.
 pub(super) fn not_compared(report: &super::Report<'_>) -> Vec<String> {
     let statuses = || report.rows.iter().filter_map(super::NodeRow::status);
     let leaders = statuses().filter(|status| status.role == Role::Leader);

@@ -114,7 +114,8 @@ pub(super) async fn follow(
         }
         goes_on &= records.write()?;
         if let Some(restart) = member.restart() {
-            // Acknowledge nothing after a restart, because the offsets in `written` may now refer to other records.
+            // If the cluster was replaced or the topic began again (a restart), acknowledge nothing. The offsets in
+            // `written` may now refer to other records.
             warn(&format!("{restart}; joining the group again"));
         } else if !args.no_ack {
             // Acknowledge the ranges concurrently. Gaps can split the offsets into many ranges, and each range would

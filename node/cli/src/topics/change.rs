@@ -18,7 +18,7 @@ use crate::{
     topic,
 };
 
-// The arguments of every change. clap would print a doc comment as the help of the command.
+// The arguments of every change. This is no doc comment, because clap would print a doc comment as the command's help.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
     /// The topic
@@ -52,8 +52,8 @@ impl Target {
 
     async fn send(&self, op: &TopicAction, json: bool, client: &Client) -> anyhow::Result<()> {
         let name = &self.topic;
-        // Reject a pattern. Deleting an unknown topic succeeds, so the user would think that the matching topics are
-        // gone.
+        // Reject a pattern, because a deletion does not expand it. The pattern would count as an unknown topic, whose
+        // deletion succeeds, and the user would think that the matching topics are gone.
         if *op == TopicAction::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
             bail!(usage(format!(
                 "`{name}` is a pattern; delete each topic by its name"

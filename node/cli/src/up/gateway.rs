@@ -113,8 +113,9 @@ async fn relay(
     let mut held = String::new();
     while held.len() < MAX_HELD_BYTES {
         let Some(line) = lines.next_line().await? else {
-            // Print the held-back output unless it is the gateway's address. Other output means that the start failed,
-            // or that an option such as `--show-tokens` only prints something.
+            // The gateway has ended before its nodes were ready. Print the held-back output, which explains a failed
+            // start or comes from an option such as `--show-tokens`. Skip it if it is the gateway's address, which is
+            // useless now.
             if !held.starts_with("Wiber: ") {
                 show(&held);
             }

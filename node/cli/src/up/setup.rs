@@ -145,8 +145,8 @@ fn first_ports() -> impl Iterator<Item = u16> {
         .flat_map(|start| (start..start + 100).step_by(10))
 }
 
-/// Returns the candidates for a cluster's first port: `first` itself, and also the next candidates if the user has chosen
-/// `first`.
+/// Returns the ports to try as a cluster's first port. If `first` is one of the default ports, it is the only
+/// candidate. Otherwise the user has chosen it, and `first + 3` and `first + 6` are tried as well.
 fn near(first: u16) -> impl Iterator<Item = u16> {
     let count = if first_ports().any(|port| port == first) {
         1
@@ -263,8 +263,8 @@ fn claim_all(file: &ConfigFile, claims: &mut ClaimedResources) -> Vec<u16> {
 ///
 /// Other errors do not count: the node may belong to another machine, or it reports the error when it starts.
 fn port_in_use(node: &NodeEntry, is_nats_optional: bool) -> Option<u16> {
-    // Skip a node whose host is not this machine. With `listen: 0.0.0.0`, the test below would otherwise open that node's
-    // ports here.
+    // Skip a node whose host is not this machine, which shows in a failure to bind that host. With `listen: 0.0.0.0`,
+    // the test below would otherwise open that node's ports on this machine.
     TcpListener::bind((node.host.as_str(), 0)).ok()?;
     Ports::bind(node)
         .and_then(|mut ports| ports.bind_nats(node, None, is_nats_optional))

@@ -91,7 +91,8 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
     let start = || {
         let lock = File::open(&folder)?;
         lock.lock()?;
-        // Write this file only after taking the lock, because an unlocked folder that contains the file counts as abandoned.
+        // Write the configuration file only after taking the lock. Another command treats an unlocked folder with this
+        // file as abandoned, and discards it.
         fs::write(folder.join(CONFIG), text)?;
         let mut command = gateway::command(
             binary,
@@ -121,7 +122,8 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
         }
     });
     let served = served.await.unwrap_or(Ok(()));
-    // Kill the nodes, because an orderly stop would take a second. Nodes that hold no lock yet are stopped by the gateway.
+    // Kill the nodes, because an orderly stop would take a second. This misses a node that has not locked its folder
+    // yet, but the gateway stops such a node.
     kill_nodes(&folder).await;
     let ended = child.wait().await;
     discard(&folder).await;

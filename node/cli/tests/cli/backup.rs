@@ -175,7 +175,7 @@ fn only_a_whole_backup_is_restored_and_only_where_no_data_is() {
     let (code, _, stderr) = restore_piped(&target, &whole);
     assert_eq!(code, Some(0), "{stderr}");
 
-    // The nodes of the same configuration still run, with another data root.
+    // A restore into another data root must fail too, because the nodes of this configuration are still running.
     let mut command = cluster.command(&["restore", path(&file)]);
     command.arg("--data-root").arg(cluster.path("elsewhere"));
     let (code, _, stderr) = code_and_output(&command.output().expect("the command runs"));

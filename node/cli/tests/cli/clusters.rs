@@ -138,7 +138,7 @@ fn readers_report_a_restore_and_a_topic_that_began_again_and_miss_nothing() {
         Reader::start(&cluster, "member", &["t", "--group", "g", "--no-ack"]),
     ];
     publish(&cluster, "lost");
-    // The readers are stopped until the topic has grown past their offsets.
+    // Suspend the readers until the restored topic has grown past their offsets.
     for reader in &mut readers {
         reader.hears("kept lost");
         reader.process.signal(Signal::STOP);

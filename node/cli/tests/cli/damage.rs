@@ -31,8 +31,8 @@ fn a_single_node_writes_its_lost_files_again_from_memory() {
     let mut cluster = with_cut(1);
     let folder = cluster.node_folder(0);
     let (flipped, truncated) = (["origin.json"], ["identity.json", "log/committed", "log/deleted"]);
-    // Delete `log/start` instead of flipping a bit in it. A flipped bit would not be counted, because the node's disk
-    // check rewrites that file anyway.
+    // Delete `log/start` instead of flipping a bit in it. The node's disk check rewrites that file anyway, so a flipped
+    // bit would vanish without being counted as a repair.
     let deleted = ["index/cut", "log/vote", "log/start", "lamport"];
     for name in flipped {
         flip_bit(&folder.join(name));

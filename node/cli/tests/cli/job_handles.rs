@@ -195,8 +195,8 @@ async fn a_wait_leaves_a_node_that_is_frozen_or_cut_off() -> Checked {
         let (waiter, worker) = (client(&cluster), client(&cluster));
         worker.enqueue("q", NewJob::new("x").id("j")).await?;
         let work = async {
-            // A new client connects to the first node. Once this second wait has ended, that node has also received the
-            // earlier wait.
+            // Make sure that the first node has received the wait for `j`. A new client connects to the first node, and
+            // sends its waits in order. So once this later wait has ended, the node has the earlier wait, too.
             assert_eq!(waiter.job("q", "unknown").ended().await?, None);
             if is_frozen {
                 cluster.signal(0, Signal::STOP);

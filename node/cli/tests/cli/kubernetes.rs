@@ -29,7 +29,8 @@ fn has_only(object: &Value, allowed: &str) {
     }
 }
 
-/// The standard forbids single fields. This test allows only fields that it does not restrict, and checks the required ones.
+/// The Pod Security Standard forbids specific fields. This test uses an allowlist instead: it accepts only fields that
+/// the standard does not restrict. It also checks the fields that the standard requires.
 #[test]
 fn the_pods_are_restricted() {
     for kind in ["StatefulSet", "Deployment", "Job"] {

@@ -56,7 +56,8 @@ fn a_blocked_runtime_keeps_its_job_and_never_starts_one_that_went_to_another_wor
     });
     cluster.ok("pub q a");
     assert_eq!(started.recv_timeout(TIMEOUT).unwrap(), "first a Some(1)");
-    // For a moment, the confirmation of one job also counts for the next.
+    // Wait before publishing the next job. For a moment, the worker's confirmation of the first job would also count
+    // for the next job.
     assert!(started.recv_timeout(Duration::from_millis(500)).is_err());
     cluster.ok("pub q b");
     await_count(&cluster, "running", 2);

@@ -21,8 +21,8 @@ pub(super) struct Deliveries(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     cluster: Option<ClusterId>,
-    /// The number of restarts that the program has not been told about yet. While this is above 0, the records that the
-    /// program takes are outdated.
+    /// The number of restarts that the program has not been told about yet. While this is above 0, the program is still
+    /// reading records from before a restart, which must not be acknowledged.
     untold: usize,
     /// The ids of the records that the program has taken since the last restart. `None` before the first restart.
     taken: Option<BTreeMap<u64, String>>,

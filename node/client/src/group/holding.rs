@@ -83,7 +83,8 @@ impl HoldState {
 
     /// Returns how long a job that arrives now may have waited for the member's task.
     pub(super) fn pause(&self) -> Duration {
-        // Call `beat` on a copy of the meter, because this call does not prove that the member's task is running.
+        // Call `beat` on a copy, so that the real meter records no beat. This function runs outside the member's task,
+        // so the call does not prove that the task is running.
         let mut pulse = self.times().pulse;
         pulse.beat()
     }

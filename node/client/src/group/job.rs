@@ -1,4 +1,5 @@
-//! Single jobs of a queue: enqueue them, read their records, wait for them, retry and cancel them (`docs/work-reference.md`).
+//! Single jobs of a queue: enqueue them, read their details, wait for them, retry and cancel them
+//! (`docs/work-reference.md`).
 
 mod enqueue;
 mod older;
@@ -76,7 +77,7 @@ impl Client {
     }
 
     /// Returns a clone of this client that identifies itself as `worker`. The worker's name and version appear in the
-    /// records of the jobs that the clone's members and pulls receive.
+    /// details of the jobs that the clone's members and pulls receive.
     ///
     /// With [`WorkerInfo::knows_steps`], these members and pulls also receive jobs that have [steps](crate::Step). A
     /// [`crate::Worker`] never receives such jobs.
@@ -133,7 +134,8 @@ impl JobHandle {
         Self { deadline, ..self }
     }
 
-    /// Returns the job's record with a strong read, or `None` if the cluster does not know the job. It needs log format 5.
+    /// Returns the job's details with a strong read, or `None` if the cluster does not know the job. Needs log format
+    /// 5.
     pub async fn get(&self) -> Result<Option<JobRecord>, WorkError> {
         let (queue, job) = (self.queue.clone(), self.job.clone());
         self.read(&JobRequest::Get { queue, job }).await
@@ -147,8 +149,9 @@ impl JobHandle {
         self.client.read_jobs(request, result).await
     }
 
-    /// Like [`Self::get`], but cheap enough to repeat: the record lacks the job's key, options, data, result and errors. Its
-    /// `held_up` also says why a waiting job does not start. If the handle has a serial, its id may be empty.
+    /// Like [`Self::get`], but cheap enough to repeat: the details lack the job's key, options, data, result and
+    /// errors. The field `held_up` also says why a waiting job does not start. If the handle has a serial, the handle's
+    /// id may be empty.
     pub async fn outline(&self) -> Result<Option<JobRecord>, WorkError> {
         let (queue, job) = (self.queue.clone(), self.job.clone());
         self.read(&JobRequest::Outline { queue, job }).await
@@ -156,8 +159,8 @@ impl JobHandle {
 
     /// Runs a delayed or retrying job now, or runs a dead job again. Needs log format 5.
     ///
-    /// The client does not resend the request if a node may already have executed it, because a job that has failed again
-    /// would get another attempt.
+    /// The client does not resend the request if a node may already have executed it. The job could have run and failed
+    /// again meanwhile, and a second request would then give it yet another attempt.
     pub async fn retry(&self) -> Result<Steered, WorkError> {
         self.steer(Steering::Retry).await
     }
@@ -194,7 +197,8 @@ impl JobHandle {
             .await
     }
 
-    /// Waits until the job is done, dead, cancelled or lost. The record may lack the job's data, key and attempts.
+    /// Waits until the job is done, dead, cancelled or lost. The returned details may lack the job's data, key and
+    /// attempts.
     ///
     /// A node notifies the client when the job ends, and a failover only delays that notification. Up to 65,536 waits
     /// of a client share one connection.
@@ -217,15 +221,15 @@ impl JobHandle {
     }
 
     /// Waits for the job's end without a timeout, and returns `None` for an unknown job. Unlike in [`Self::wait`], the
-    /// record has only the id, the serial and the state, so that many concurrent waits use little memory. Needs log format
-    /// 5.
+    /// returned details have only the id, the serial and the state, so that many concurrent waits use little memory.
+    /// Needs log format 5.
     pub async fn ended(&self) -> Result<Option<JobRecord>, WorkError> {
         let record = self.client.waits.wait(self, WantedDetails::State).await?;
         Ok(record.map(|record| *record))
     }
 
-    /// Reads the job once more after a timeout. Returns its record if the job has ended after all. Otherwise returns a
-    /// timeout error that says what is known of the job.
+    /// Reads the job once more after a timeout. Returns the job's details if it has ended after all. Otherwise returns
+    /// a timeout error that says what is known of the job.
     pub(super) async fn last_question(&self) -> Result<JobRecord, ResultError> {
         Err(ResultError::TimedOut(
             match timeout(LAST_QUESTION_TIME, self.get()).await {

@@ -23,8 +23,8 @@ const HURRIED_PAUSE: Duration = Duration::from_millis(500);
 /// this often.
 const WATCHFUL_PAUSE: Duration = Duration::from_secs(3);
 
-/// A delivery older than this is checked with the cluster before its work begins. The value is below 2 s, the earliest
-/// time at which a node takes back a job that has not reached its worker.
+/// If a delivery is older than this, the worker first asks the cluster whether the job is still its own. The value is
+/// below 2 s, the earliest time at which a node takes back a job that has not reached its worker.
 const STALL: Duration = Duration::from_millis(1_500);
 
 /// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
@@ -107,8 +107,9 @@ impl Lease {
         while age > patience {
             let (receipt, asked) = (self.receipt(), Moment::now());
             match Box::pin(self.group.extend(&receipt)).await {
-                // The process may also have frozen before it read this answer, so check the answer's age too. Double
-                // `patience`, so that a slow cluster cannot prevent the start.
+                // The process may have frozen again before it read this answer, so repeat the check with the answer's
+                // age. Double `patience` each time. Otherwise a cluster that always answers slowly would keep the work
+                // from ever starting.
                 Ok(_) => (age, patience) = (asked.elapsed(), patience * 2),
                 Err(_) if receipt != self.receipt() => {}
                 Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {

@@ -132,8 +132,8 @@ impl MemberTask {
                 let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
-            // A node that is down now may accept the login later. So a member that has joined before gives up at once only
-            // if every node denies the login.
+            // A member that has joined before gives up at once only if every node denies its login. So forget the
+            // collected denials after any other kind of failure: a node that is down now may accept the login later.
             if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
             } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
@@ -263,8 +263,8 @@ impl MemberTask {
             self.group,
             self.topic
         );
-        // Adjust the start position, because the member creates the group again if it is gone. The new group must get
-        // the records that were published meanwhile.
+        // If the group no longer exists after the restart, the member's next join creates it again. Adjust the start
+        // position for that case, so that the new group gets the records that were published meanwhile.
         self.options.start = match self.options.start {
             SubscribeStart::New => unseen,
             SubscribeStart::From(_) => SubscribeStart::Beginning,
@@ -301,8 +301,8 @@ impl MemberTask {
         self.check_origin(&mut wire, &spec.id).await?;
         if let Some(worker) = &self.worker {
             wire.queue_with(|line| JobRequest::Worker((**worker).clone()).write(line))?;
-            // Ignore the reply. An older node refuses the name, which is harmless. Any other cause of a refusal also fails
-            // the join.
+            // Ignore the reply to the worker's name. An older node refuses the name, which is harmless. If the name was
+            // refused for any other reason, the join below fails for the same reason.
             wire.next().await?;
         }
         let mut drain = Some(self.drain.clone());

@@ -23,8 +23,8 @@ fn results_topic(topic: &str) -> String {
 }
 
 /// Returns how long the result of `job` is to be kept, or `None` if the job asks for no result. If the header is not a
-/// positive number, returns [`DEFAULT_RESULT_TTL`]. A dead letter inherits its job's header, but nobody waits for a dead
-/// letter's result.
+/// positive number, returns [`DEFAULT_RESULT_TTL`]. Returns `None` for a dead letter: it inherits its job's header, but
+/// nobody waits for its result.
 pub fn result_ttl_of(job: &RecordLine) -> Option<Duration> {
     let header = job.headers.get(HEADER_RESULT_TTL);
     let ms = header.filter(|_| !job.topic.starts_with("dead."))?.parse().ok();
@@ -53,8 +53,11 @@ impl Publish {
         self.header(HEADER_RESULT_TTL, ms.to_string())
     }
 
-    /// Returns the result of `job` with an empty value, or `None` if the job asks for none. [`crate::Worker`] stores results by
-    /// itself. A worker that pulls adds the message to its [finish](crate::Group::finish), with [`Self::body`].
+    /// Returns the message that stores the result of `job`, with an empty value. Returns `None` if the job asks for no
+    /// result.
+    ///
+    /// [`crate::Worker`] stores results by itself. A worker that pulls its jobs sets the value with [`Self::body`], and
+    /// adds the message to its [finish](crate::Group::finish).
     pub fn result_of(job: &RecordDetails) -> Option<Self> {
         let ttl = result_ttl_of(job)?;
         let result = Self::new(results_topic(&job.topic), Bytes::new())

@@ -243,8 +243,8 @@ impl Group {
             _ if answer.parts.is_empty() || self.is_missing(&answer.reply) => {
                 self.judge_refusal(&answer.reply, may_be_stored)
             }
-            // The outcome is unknown, because an earlier attempt may still arrive and succeed once the cause of the refusal
-            // is gone.
+            // This attempt was refused, but report an unknown outcome. An earlier attempt may still be on its way, and
+            // succeed once the cause of the refusal is gone.
             (_, Outcome::Done(Err(error))) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(WorkError::Unknown(error.to_string())))
             }
@@ -252,8 +252,8 @@ impl Group {
             (_, Outcome::NotDone { reason, hint }) => Outcome::NotDone { reason, hint },
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
-        // Pass no fallback result: a repeated finish returns the original offsets itself, unless they have left the
-        // duplicate window.
+        // Pass `None` for `if_own`, the result to use if a lost attempt took effect. In that case, the repeated finish
+        // itself returns the original offsets, unless they have left the duplicate window.
         self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
             .await
     }
@@ -311,8 +311,10 @@ impl Group {
         };
         match (Box::pin(self.last_answer(receipt, until)).await, own) {
             (last, own) if last == own => if_own.ok_or_else(|| after_lost_attempt(&expired)),
-            // In these cases, the lost attempt certainly had no effect. Only a nack or a deferral leaves the receipt valid,
-            // so only those two can be overwritten by a later answer.
+            // In these cases, the lost attempt certainly had no effect. Either the job has no answer at all, or the
+            // attempt was an acknowledgement or a rejection and the job's last answer is a different one. Those two
+            // answers are final, so they would still be the last answer. Only a nack or a deferral leaves the receipt
+            // valid, and can be overwritten by a later answer.
             (LastAnswer::Unanswered, _)
             | (
                 LastAnswer::Acked | LastAnswer::Rejected | LastAnswer::Nacked | LastAnswer::Deferred,

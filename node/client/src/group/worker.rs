@@ -64,8 +64,9 @@ pub struct Worker {
     holds: bool,
     parallel: u32,
     max_run: Duration,
-    /// Whether the group had no backoff when the worker started. Delivered jobs report whether the group has a backoff by
-    /// now, unless their node runs an earlier release.
+    /// Whether the worker applies its own default retry delays, because the group had no backoff when the worker
+    /// started. They are not applied to a job whose delivery reports that the group has a backoff by now. Nodes of
+    /// earlier releases do not report that.
     has_own_backoff: bool,
     /// Cancelled when the worker takes no further jobs.
     drain: CancellationToken,
@@ -123,7 +124,7 @@ impl Worker {
         Self { max_run, ..self }
     }
 
-    /// Sets the worker's name in the records of its jobs: 1 to 256 bytes. The default is `<host>:<pid>`.
+    /// Sets the worker's name, which appears in the details of its jobs: 1 to 256 bytes. The default is `<host>:<pid>`.
     pub fn name(self, name: impl Into<String>) -> Self {
         Self {
             name: Some(name.into()),
@@ -131,7 +132,7 @@ impl Worker {
         }
     }
 
-    /// Sets the worker's version in the records of its jobs, such as a commit.
+    /// Sets the worker's version, such as a commit. It appears in the details of the worker's jobs.
     pub fn version(self, version: impl Into<String>) -> Self {
         Self {
             version: Some(version.into()),

@@ -31,8 +31,9 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.checked(config)?);
-        // Clear `allow_msg_ttl` unless the key-value bucket uses delete markers. The client nats.py sets it for every
-        // bucket, and the setting would switch the log format and make a downgrade impossible.
+        // While the cluster keeps an older log format, turn `allow_msg_ttl` off for a key-value bucket that uses no
+        // delete markers. The client nats.py turns the setting on for every bucket. That would switch the log to a
+        // newer format, and make a downgrade impossible.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.marker_seconds().is_some();
         }
@@ -42,7 +43,8 @@ impl ManagedStream<'_> {
             "stream configuration for create can not be sealed",
         )?;
         if let Ok((mut old, _)) = self.0.config() {
-            // Ignore `allow_msg_ttl` in the comparison, because earlier releases created streams without it.
+            // Earlier releases created streams without `allow_msg_ttl`. For such a stream, ignore that setting when
+            // comparing the old and the new configuration.
             if (replica.state().topics.get(name)).is_some_and(|topic| !topic.ages_by_cluster_time()) {
                 old.allow_msg_ttl = config.allow_msg_ttl;
             }

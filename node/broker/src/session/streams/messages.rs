@@ -57,8 +57,9 @@ impl<'a> Message<'a> {
 }
 
 impl<'a> Allowed<'a> {
-    /// Returns whether subscribers and streams may receive the message. Every user may send requests to the `JetStream`
-    /// API, but such a request is public only if the user has the right to publish to its subject.
+    /// Returns whether subscribers and streams may receive the message. That is the case if the user has the right to
+    /// publish to the message's subject. A request to the `JetStream` API is accepted even without that right, but is
+    /// then not public.
     pub fn is_public(&self) -> bool {
         self.is_public
     }

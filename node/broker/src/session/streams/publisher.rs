@@ -262,9 +262,9 @@ impl Publisher {
         };
         let (block, body) = message.body.split_at(message.header_bytes);
         let mut draft = Draft::new(message.subject, block, self.bodies.copy(body));
-        // If the message is a consumer's delivery, check where it came from. A delivery must not be copied into its
-        // source stream, or into a stream that stores its subject. A delivery keeps the original message's subject, so
-        // such a copy could cause a loop, or bypass the rights check for that subject.
+        // Drop a consumer's delivery if the target is the stream that it came from, or a stream that stores its
+        // subject. A delivery keeps the original message's subject, so copying it there could cause a loop, or bypass
+        // the rights check for that subject.
         let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
         let is_foreign = source
             .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));

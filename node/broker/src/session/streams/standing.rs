@@ -39,7 +39,7 @@ pub struct NodeFreshness {
 }
 
 impl NodeFreshness {
-    /// Returns whether this node had all committed entries a moment ago.
+    /// Returns whether a check that is still valid has confirmed that this node had all committed entries.
     pub fn is_current(&self) -> bool {
         self.known.lock().current_until > Some(Instant::now())
     }

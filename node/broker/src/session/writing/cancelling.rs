@@ -55,8 +55,8 @@ impl Session {
         let delayed = replica.delayed_record(topic, id).await?;
         let stamper = self.broker.stamper();
         let record = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());
-        // Skip the checks for a repeated request, and give it a condition that matches no message. A repeated request
-        // must cancel nothing; it only gets the answer of its first attempt.
+        // If this request repeats an earlier one, skip the checks and return a condition that matches no message. A
+        // repeated request must cancel nothing; it only gets the answer of its first attempt.
         let origin = if replica.state.read().is_repeated_change(&record) {
             None
         } else {

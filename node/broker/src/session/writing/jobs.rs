@@ -197,9 +197,10 @@ impl Writer {
         Ok(finish)
     }
 
-    /// Returns a copy of a child job's result, if `messages` contains one. A worker with an older library sends the
-    /// result to `results.<queue>`, where it could expire before the parent wakes. The copy is kept as long as the
-    /// parent needs it.
+    /// Looks in `messages` for the result of a child job, and returns a copy of that result for the parent job.
+    ///
+    /// A worker with an older library sends the result as a message to `results.<queue>`. There the result could expire
+    /// before the parent wakes. The copy is kept as long as the parent needs it.
     pub(super) fn result_for_parent(&self, finish: &Finish, messages: &[Message]) -> Option<JobResult> {
         let (queue, replica) = (&*finish.key.topic, self.session.broker.serving().ok()?);
         let is_own = |id: &str| {
@@ -239,8 +240,8 @@ impl Writer {
             .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
-        // Send the join's name only from `FLOWS_FORMAT` on. An older leader would count the name towards the size of
-        // the error, and that size is limited on a full disk.
+        // Attach the join's name to the error only from `FLOWS_FORMAT` on. A leader of an older release would count the
+        // name as part of the error's size, which is limited on a full disk.
         let format = self.session.log_format().await?;
         let join = join.filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());

@@ -20,8 +20,8 @@ use crate::{
     refusal::AccessError,
 };
 
-/// The `keep_result` time for a child job that sets none. A value is needed because the parent needs the child's
-/// result, and a worker sends a result only if the job has `keep_result`. The result is kept until the parent ends,
+/// The default `keep_result` time of a child job. The parent needs the child's result, but a worker sends a result only
+/// if the job has a `keep_result` time. So every child needs such a time. The result is kept until the parent ends,
 /// even after this time has passed.
 const CHILD_KEEP_RESULT_MS: u64 = 60_000;
 
@@ -96,9 +96,9 @@ impl Writer {
                 0
             }
             StepAction::Join(piece) => {
-                // Count the children that are already stored, so that they are not written again. Counting too few is
-                // safe: it only makes the log entry larger. So count none if this node does not know the delivery,
-                // because the node may have missed a retry that needs the children again.
+                // Count the children that are already stored, so that they are not written again. If this node does not
+                // know the worker's delivery, count none: the node may have missed a retry that needs the children
+                // written again. Counting too few is safe, because it only makes the log entry larger.
                 let state = replica.state.read();
                 let group = state
                     .consumers

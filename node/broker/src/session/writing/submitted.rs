@@ -68,9 +68,9 @@ impl Session {
         (named, result)
     }
 
-    /// Finds the messages that made a step fail as duplicates, and copies the step's refusal to their outcomes. The
-    /// worker can then leave those messages out. This search is needed because `apply` does not report which messages
-    /// are duplicates. If this node cannot catch up, no message is marked.
+    /// For each step that was refused because one of its messages is a duplicate, finds the duplicate messages and sets
+    /// their outcomes to `ID_TAKEN`. The worker can then leave those messages out. This search is needed because
+    /// `apply` does not report which messages are duplicates. If this node cannot catch up, no message is marked.
     async fn find_duplicates(&self, named: &RecordNames, outcomes: &mut [PublishOutcome]) {
         let Ok(replica) = self.strong_replica().await else {
             return;

@@ -79,7 +79,7 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
         |[first, middle, last]: [u64; 3]| middle.saturating_sub(first).min(last.saturating_sub(middle));
     let live = peaks(|sample| sample.live_bytes);
     // Count the growth of live records only if their size exceeds all earlier peaks. Retention deletes in steps, so
-    // even a bounded log grows between two deletions.
+    // even a log that stays within its limit grows between two deletions. That growth must not cause a warning.
     let is_new_peak = live[1] > peak(earlier, |sample| sample.live_bytes);
     let own = if is_new_peak { rise(live) } else { 0 };
     let mut room = peaks(|sample| sample.room_bytes);

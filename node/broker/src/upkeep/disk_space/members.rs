@@ -96,8 +96,8 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
 /// Returns whether the entries that `member` lacks would use up its reserved disk space. The member should then get a
 /// snapshot instead, and keep its reserve for installing that snapshot.
 ///
-/// `is_needed` says that there is no majority without this member. In that case, all the space that the member has set
-/// aside for its next snapshot also counts as free.
+/// `is_needed` is true if the cluster has no majority without this member. The missing entries may then also use all
+/// the space that the member has set aside for its next snapshot.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
@@ -139,8 +139,8 @@ pub(crate) fn pressure(replica: &Replica) -> Pressure {
     pressure
 }
 
-/// Returns how many bytes cleaning may copy now. While publishing continues, the copies must not fill any member's
-/// disk. That limit does not apply once publishing has stopped.
+/// Returns how many bytes cleaning may copy now. While clients can still publish, the copies must not fill any member's
+/// disk. Once full disks have stopped publishing, the limit is instead the part of the reserve that copies may use.
 pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
     let space = &replica.disk_space;
     if space.is_full() || space.step_bytes().is_some() {
@@ -256,8 +256,8 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
     let spare_of = |id: &RaftId| {
         let answer = answers.iter().find(|(of, _)| of == id);
-        // Treat the leader's free space as unlimited here. The leader checks its own disk whenever it computes a
-        // budget.
+        // The leader sends no report to itself, so treat its free space as unlimited here. The leader checks its own
+        // disk separately, whenever it computes a budget.
         answer.map_or((*id == replica.own).then_some(UNLIMITED), |(_, report)| {
             Some(report.spare_bytes)
         })

@@ -156,8 +156,8 @@ impl Scan {
         if *topic_bytes > DENSE_BYTES {
             return;
         }
-        // Cap the size that one record adds to its topic's total. Otherwise a single attachment could make a
-        // conversation count as dense (see `DENSE_BYTES`).
+        // Cap the size that one record adds to its topic's total. Otherwise a single large record, such as an
+        // attachment in a conversation, could push its topic over `DENSE_BYTES`, and the locator would omit that topic.
         *topic_bytes += record.bytes.len().min(DENSE_BYTES / 256);
         if *topic_bytes > DENSE_BYTES {
             self.dense_tags.push(topic.tag);

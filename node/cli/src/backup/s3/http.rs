@@ -72,7 +72,8 @@ impl Http {
             .method(method)
             .uri(&url[Position::BeforePath..])
             .header(HOST, &url[Position::BeforeHost..Position::AfterPort]);
-        // Most proxies open tunnels only for HTTPS, and take other requests with their whole URL.
+        // Send a plain HTTP request to the proxy itself, with its whole URL, because most proxies open tunnels only for
+        // HTTPS.
         if let (Some(proxy), None) = (&self.proxy, &self.tls) {
             request = request.uri(url.as_str());
             if let Some(login) = &proxy.login {

@@ -114,8 +114,9 @@ impl Part {
         };
 
         let is_purged = match oldest {
-            // Distinguish a purge from replaced keys. A purge moves the topic's start up to the oldest record. Newer
-            // values of the imported keys instead leave a gap before that record.
+            // The topic's oldest record may be newer than the mark for two reasons: the topic was purged, or all
+            // imported keys got newer values. After a purge, the topic's start offset equals the oldest record's
+            // offset. Replaced keys instead leave a gap between the two.
             Some(oldest) => {
                 oldest.log_index > mark.log_index
                     && client

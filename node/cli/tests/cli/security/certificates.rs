@@ -85,7 +85,7 @@ fn a_node_of_another_ca_is_refused_and_the_status_says_so() {
     cluster.edit_config("first", "second");
     cluster.ok("certs");
     cluster.fails("pub t x", 1, "signed by another CA");
-    // n2 trusts n1, so n1 must be the one that refuses n2's connection.
+    // Make n2 trust both CAs. Then n2 accepts n1's certificate, and it must be n1 that refuses the connection.
     fs::write(
         cluster.path("second/ca.pem"),
         cluster.text_of("second/ca.pem") + "\u{feff}" + &cluster.text_of("first/ca.pem"),

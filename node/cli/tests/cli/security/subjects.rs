@@ -219,7 +219,8 @@ async fn a_limited_publisher_learns_nothing_about_the_messages_of_other_subjects
     request(&cluster, "admin", "s.b.1", &header("Nats-Msg-Id: theirs")).await;
     let mut answers = Vec::new();
     for (subject, line) in [
-        // The right `s.*` matches the text `s.>`, which as a pattern also has `s.b.1`.
+        // The pattern `s.*` in the user's rights matches the literal text `s.>`. But used as a pattern, `s.>` also
+        // covers `s.b.1`, which `s.*` does not.
         ("s.>", "Nats-Expected-Last-Subject-Sequence: 0"),
         ("s.a", "Nats-Expected-Last-Msg-Id: guess"),
     ] {

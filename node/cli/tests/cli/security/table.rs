@@ -156,8 +156,8 @@ fn may_probe(cluster: &Cluster, who: &str) -> bool {
     )
 }
 
-/// A node that reads frames closes the connection at an invalid one. A refused connection is read to its end instead,
-/// and gets no byte.
+/// Returns whether the node reads any frames from this caller. The test sends an invalid frame. A node that reads
+/// frames closes the connection at once. A node that refuses the caller reads all input and sends nothing.
 async fn may_send_frames(connector: &Connector, port: u16) -> bool {
     let mut stream = connector.open(HOST, port).await.expect("a connection");
     let mut answer = Vec::new();

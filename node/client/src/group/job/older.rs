@@ -16,7 +16,8 @@ use crate::{JobQuery, JobsToCancel, QUEUE_GROUP, ResultError, TopicError, WorkEr
 const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365 * 30);
 
 impl JobHandle {
-    /// Returns `None` if the cluster does not say where the job is. Its result can still be awaited.
+    /// Finds the job's position in a cluster below log format 5. Returns `None` if the cluster does not say where the
+    /// job is. The job's result can then still be awaited.
     async fn find_in_older(&self) -> Option<Whereabouts> {
         if let Some(offset) = self.offset {
             return Some(Whereabouts::Stored { offset });

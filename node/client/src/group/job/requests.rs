@@ -115,8 +115,8 @@ impl Client {
         }
     }
 
-    /// Sends a request that changes jobs. If the answer is lost, only the cancellation of a single job is resent, because
-    /// its second answer shows what the first attempt has done.
+    /// Sends a request that changes jobs. If the answer is lost, the request is resent only if it cancels a single job.
+    /// In that case, the second answer shows what the first attempt has done.
     pub(super) async fn change_jobs(
         &self,
         queue: &str,

@@ -38,7 +38,7 @@ const IDLE_TIME: Duration = Duration::from_secs(30);
 /// The result of a wait for a job. `None` means that the cluster does not know the job.
 type Ended = Result<Option<Box<JobRecord>>, WorkError>;
 
-/// What a waiter needs of the job's record.
+/// Whether a waiter needs the job's details, or only its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WantedDetails {
     Record,

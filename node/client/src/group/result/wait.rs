@@ -87,8 +87,11 @@ impl AwaitedResult {
         }
     }
 
-    /// Returns the result as soon as it is stored. Its body is the handler's value. A failover delays it, but does not lose it.
-    /// From log format 5 on, the waits with the offsets of jobs in queues share one connection. Any other wait has its own.
+    /// Returns the result as soon as it is stored. The result's body is the handler's value. A failover delays the
+    /// result, but does not lose it.
+    ///
+    /// From log format 5 on, waits for jobs in queues share one connection if the job's offset is set. Any other wait
+    /// has a connection of its own.
     pub async fn wait(&self, timeout: Duration) -> Result<RecordDetails, ResultError> {
         Client::check_result_topic(&self.topic)?;
         check_id(&self.id)
@@ -180,8 +183,9 @@ impl AwaitedResult {
         Ok((None, next_offset))
     }
 
-    /// Returns whether `result`, a record with the job's id as its key, belongs to this job. The record may hold the result
-    /// or the reason why there is none. A worker need not set the headers.
+    /// Returns whether `result`, a record with the job's id as its key, belongs to this job. The record may hold the
+    /// result or the reason why there is none. The headers with the job's offset and group are compared only if
+    /// present, because a worker need not set them.
     async fn is_own(&self, result: &RecordDetails) -> bool {
         let offsets = result.headers.get(HEADER_JOB_OFFSET).zip(self.offset);
         let is_deletion = result.ends_key && !result.headers.contains_key(HEADER_RESULT_ERROR);

@@ -56,8 +56,8 @@ impl WorkError {
     }
 
     /// Returns the error for a refused finish, after the client has failed to remove the cause (for example, to declare
-    /// a missing queue). An outage is not reported as an error of the finish's messages, because an outage must not
-    /// cost the job an attempt.
+    /// a missing queue). An outage becomes `Unavailable` rather than `Message`, because an error in the job's messages
+    /// can cost the job an attempt, and an outage must not.
     pub(super) fn of_remedy(refused: BatchError) -> Self {
         match refused.error {
             PublishError::Unavailable(reason) | PublishError::Unknown(reason) => Self::Unavailable(reason),

@@ -55,8 +55,8 @@ impl Group {
 
     /// Makes retrying jobs due now, and returns their number.
     ///
-    /// The client does not resend the request if a node may already have executed it, because a job that has failed again
-    /// would lose another attempt.
+    /// The client does not resend the request if a node may already have executed it. A job could have run and failed
+    /// again meanwhile, and a second request would then use up yet another of its attempts.
     pub async fn run(&self, jobs: JobsToRun) -> Result<u64, WorkError> {
         let is_all = jobs == JobsToRun::All;
         let command = &line_of(&JobsCommand::Run(self.full_name(), jobs))?;

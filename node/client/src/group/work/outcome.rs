@@ -1,5 +1,4 @@
-//! Ends a job's attempt with a result or with the full error. From log format 5 on, a queue stores both in the job's
-//! record.
+//! Ends a job's attempt with a result or with the full error. From log format 5 on, a queue stores both with the job.
 
 use std::time::Duration;
 

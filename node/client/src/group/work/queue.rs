@@ -198,8 +198,8 @@ impl QueueHandle {
         self.declare_once().await?;
         let (client, until) = (&self.group.client, Instant::now() + job.deadline);
         let id = job.id_or_new(client);
-        // Programs expect this job's result in `results.<queue>`. The result is stored there only if the job is sent as a
-        // plain message.
+        // If the job asks for its result with a header, send it as a plain message. Programs expect such a result in
+        // `results.<queue>`, and it is stored there only for a plain message.
         if keep_result_ms(&job.headers).is_some() {
             // Ignore a failed lookup of the queue, because the publish below retries and reports the cause.
             if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
@@ -240,8 +240,9 @@ impl QueueHandle {
         Ok(())
     }
 
-    /// Declares a queue that a lookup did not find. Ignores a rejection if this handle has declared the queue before: a user
-    /// who may only publish cannot list queues, and an operator may have changed the settings.
+    /// Declares a queue that a lookup did not find. If this handle has declared the queue before, a rejection is
+    /// ignored, because the queue may well exist. A user who may only publish cannot list queues, so the lookup misses
+    /// the queue. The declaration is then rejected if an operator has changed the settings meanwhile.
     pub(super) async fn declare_again(&self, until: Instant) -> Result<(), PublishError> {
         match self.declare_for_jobs(until).await {
             Err(PublishError::Rejected(cause)) if self.is_declared.load(Relaxed) => {

@@ -52,8 +52,9 @@ impl Group {
                 None
             });
             let wait = left();
-            // On a shared connection, the first request does not wait for jobs, so that `turn` is released quickly. A pull
-            // with its own connection releases `turn` at once.
+            // `turn` is this pull's permit from `pull_turns`, and other pulls may be waiting for it. On a shared
+            // connection, the first request does not wait for jobs, so that the permit is released quickly. A pull with
+            // its own connection releases the permit at once.
             let asked = |is_shared| {
                 if is_shared {
                     Duration::ZERO
@@ -203,7 +204,8 @@ impl Group {
             let may_be_done = may_be_done && !is_pull;
             let node = inner.nodes.get(at);
             let fits = |wire: &Wire| wire.puller.is_none() || self.client.worker.is_some();
-            // Only pulls reuse spare connections, because a connection that was closed while idle looks like a lost attempt.
+            // Only pulls reuse spare connections. A spare connection may have been closed while idle, and a request on
+            // it then looks like an attempt whose answer was lost. That is harmless only for a pull.
             let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take(fits)).flatten() {
                 Some(wire) => wire,
                 None => match Wire::connect(inner, &node, ConnectionPurpose::Changes).await {
@@ -271,8 +273,8 @@ impl Group {
             (self.client.inner.dialer.lost).note_unless_decided(wire.name, line.as_deref().ok());
             let line = line?;
             let line = String::from_utf8_lossy(&line);
-            // An older node refuses the name, which is harmless. Any other cause of a refusal also fails the following
-            // command.
+            // Skip the reply to the worker's name. An older node refuses the name, which is harmless. If the name was
+            // refused for any other reason, the following command fails for the same reason.
             if std::mem::take(&mut introduces) {
                 wire.intake = self.client.meter.as_ref().map(InputMeter::for_answer);
                 continue;

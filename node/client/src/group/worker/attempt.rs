@@ -81,8 +81,8 @@ impl Worker {
         let release = || self.until_answered(|| self.group.nack(receipt, None, None));
         let answered = match ending.unwrap_or(AttemptEnd::Cancelled) {
             AttemptEnd::Over(answered, result) if answered == *receipt => result,
-            // The answer was for an older receipt, because the job was redelivered to this lease at the last moment.
-            // Release the new delivery.
+            // The job was redelivered to this lease at the last moment, so the answer used an outdated receipt. Give
+            // the new delivery back with a nack.
             AttemptEnd::Over(..) => release().await,
             AttemptEnd::Failed(error) => {
                 if !matches!(error.then, Then::Defer(..)) {
@@ -176,8 +176,8 @@ impl Worker {
         }
     }
 
-    /// Sends an answer. If the node extends this worker's jobs, retries throughout an outage, because the node would
-    /// otherwise hold the job for `max_run`.
+    /// Sends an answer. If the node extends this worker's deadlines (`hold`), keeps retrying throughout an outage.
+    /// Without an answer, the node would keep extending the job until `max_run` has passed.
     async fn until_answered<F>(&self, answer: impl Fn() -> F) -> Result<(), WorkError>
     where
         F: Future<Output = Result<(), WorkError>>,

@@ -83,7 +83,8 @@ impl JobError {
         }
     }
 
-    /// Names the kind of the error in the job's record, such as `NotFound`. Only its first 256 bytes are kept.
+    /// Sets the kind of the error, such as `NotFound`, which appears in the job's details. Only its first 256 bytes are
+    /// kept.
     #[must_use]
     pub fn kind(mut self, kind: impl fmt::Display) -> Self {
         self.kind = Some(kind.to_string());

@@ -46,7 +46,8 @@ impl AwaitedResult {
         std::future::pending().await
     }
 
-    /// If the job is still a delayed message, returns an offset that is lower than the job's future offset.
+    /// If the job is still a delayed message, returns the offset at which the topic ends now. The job will get a higher
+    /// offset.
     async fn end_while_delayed(&self) -> Result<Option<u64>, ReadError> {
         let page = self
             .client

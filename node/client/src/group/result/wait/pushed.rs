@@ -33,8 +33,8 @@ impl AwaitedResult {
             .ok()?
     }
 
-    /// Looks for a result that is stored in the job's record, where a subscription cannot see it. Used by waits that have no
-    /// offset. Such a wait continues if the job ends without a result, because another job may reuse the id.
+    /// Looks for a result that is stored with the job itself, where a subscription cannot see it. Used by waits that
+    /// have no offset. Such a wait continues if the job ends without a result, because another job may reuse the id.
     pub(super) async fn result_in_record(&self) -> Option<Result<RecordDetails, ResultError>> {
         if self.offset.is_some() {
             return None;
@@ -43,7 +43,8 @@ impl AwaitedResult {
         self.read().await.map(|(stored, _)| stored).transpose()
     }
 
-    /// Returns the result of a job that has ended. A node serves it in the topic of results, wherever it is stored.
+    /// Returns the result of a job that has ended. Reading `results.<queue>` finds the result even if it is stored with
+    /// the job itself.
     pub(super) async fn result_after(&self, ended: JobRecord) -> Result<RecordDetails, ResultError> {
         let (stored, next_offset) = self.read().await?;
         match (stored, ended.state) {
