@@ -114,7 +114,7 @@ fn unavailable_reason(live: Live) -> Option<String> {
 /// The context that the messenger (the Messages page) passes to a conversation that it embeds.
 #[derive(Clone, Copy)]
 pub struct MessengerContext {
-    /// Distinguishes the two seats (one person's view of the messenger) that a page can show.
+    /// Which messenger this is. A page can show two messengers ("seats") side by side, one for each person.
     pub number: usize,
     pub person: StoredValue<String>,
     pub other: StoredValue<String>,
@@ -313,7 +313,8 @@ fn ConnectionState(context: Context) -> impl IntoView {
         (link, _) => link.state(),
     };
     let why = move || context.stalled.get().filter(|_| context.link.get() == Link::Live);
-    // While the cluster has a majority, the socket delivers any messages that the local read missed.
+    // Warn about a local read only while the cluster has no majority. With a majority, the socket delivers any messages
+    // that the local read missed.
     let local = move || {
         context.consistency.get() == Some(Consistency::Local)
             && !wiber_api::node_state::ClusterSummary::of_nodes(&context.live.nodes()).has_quorum()

@@ -50,8 +50,8 @@ pub fn Foot() -> impl IntoView {
             .find_map(|node| node.status.as_ref()?.cluster_id.map(|id| id.to_string()))
     });
     let left_out = memo(move || live.nodes().iter().map(|node| node.rpcs_left_out).sum::<u64>());
-    // Use a function pointer instead of a closure, so that this call and the call in `share_prefix` compile to the same
-    // wasm code.
+    // Use a function pointer instead of a closure, to keep the wasm file small. Each closure has its own type, so
+    // `SharedValue::new_str` would be compiled once for this call and once for the call in `share_prefix`.
     let commit: fn() -> String = || {
         use_context()
             .map_or("", |GatewayCommit(commit)| commit)

@@ -59,7 +59,7 @@ pub use self::{
 pub struct Groups {
     topic: Memo<String>,
     report: Loaded<TopicGroups>,
-    /// Whether the cluster keeps the records of its queues' jobs.
+    /// Whether the cluster keeps the details (state, attempts, result) of its queues' jobs.
     has_records: Memo<bool>,
 }
 
@@ -107,7 +107,8 @@ impl Groups {
             )
         });
         let live = use_live();
-        // The log format never decreases, so the board keeps the previous value while no node reports a format.
+        // Once true, the value stays true, because the log format never decreases. So the board does not change while
+        // no node reports a format.
         let has_records = Memo::new(move |before: Option<&bool>| {
             before == Some(&true)
                 || live

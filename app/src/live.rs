@@ -153,7 +153,8 @@ impl Live {
         }
     }
 
-    /// Ends a pause, and closes the WebSocket until the calling effect runs again or is dropped.
+    /// Stops the live updates while a player shows a recording: ends any pause, and closes the WebSocket. The updates
+    /// resume when the calling effect runs again or is dropped.
     pub fn suspend(self) {
         self.set_paused(false);
         self.players.update(|count| *count += 1);

@@ -43,7 +43,8 @@ const NO_MESSAGE_YET: [&str; 2] = [
 
 #[component]
 pub fn MessagePage() -> impl IntoView {
-    // Parse the raw query string, because the router decodes its own parameters twice.
+    // Parse the raw query string instead of using the router's parameters, because the router percent-decodes those
+    // twice.
     let search = use_location().search;
     let query = memo(move || {
         let pair = |name| {
@@ -100,8 +101,8 @@ pub fn MessagePage() -> impl IntoView {
     .into_any()
 }
 
-/// Polls for the message and its late steps. If the page shows the newest message, puts that message into the URL, so that a
-/// newer one does not replace it.
+/// Polls for the message, and for steps that are recorded late. If the URL names no message, the page shows the newest
+/// one. This function then puts that message into the URL, so that a newer message does not replace it.
 fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo<Option<FollowedMessage>>) {
     let (live, replace_query) = (use_live(), use_replace_query());
     let waited_s = StoredValue::new(0);

@@ -45,7 +45,8 @@ struct Row {
     charts: Markup,
 }
 
-/// Draws the `wanted` name first, then the slow names, and then those that take most of the workers' time.
+/// Builds the rows of the job names in this order: the `wanted` name, the names that have slowed down, and then the
+/// rest by how much of the workers' time they take.
 fn rows(figures: &Figures, span: Span, clock: Clock, wanted: &str, most: usize) -> Vec<Row> {
     let Some(of) = figures.queues.first() else {
         return Vec::new();
@@ -132,7 +133,8 @@ fn scroll_when_drawn(keys: Memo<Vec<String>>) {
     });
 }
 
-/// Scrolls to the section, and scrolls again whenever a list above it loads and moves the section away from `top`.
+/// Keeps the section in view for `frames` animation frames. `top` is the section's position in the previous frame. If a
+/// list above has loaded and moved the section since then, scrolls to the section again.
 fn keep_in_view(top: Option<i32>, frames: u32) {
     request_animation_frame(move || {
         if let Some(section) = document().get_element_by_id("names").filter(|_| frames > 0) {

@@ -53,7 +53,8 @@ pub fn NodePage() -> impl IntoView {
         facts: ClusterSignals::of(live),
         activity: load(Refresh::Seconds(2), || "/api/activity".to_owned()),
     };
-    // The node's name if it exists. The parts that depend on this list are created anew for another node.
+    // A list with the node's name, or an empty list if the node does not exist. Views are keyed by the name in this
+    // list, so they are rebuilt when the user switches to another node.
     let known = memo(move || {
         live.node_ids()
             .into_iter()

@@ -109,8 +109,9 @@ impl ClusterService for FakeService {
 
 /// Renders the page at `path`. Returns the HTML that a browser without wasm receives.
 async fn page(path: &str, nodes: &[NodeView]) -> String {
-    // List the routes, which makes Leptos spawn its tasks on tokio, as on the real server. Do it only once: during the
-    // listing, Leptos loads no resource in the whole process, so another test's page would wait forever.
+    // Listing the routes has a side effect that the tests need: Leptos then spawns its tasks on tokio, as on the real
+    // server. List them only once. While a listing runs, Leptos loads no resources anywhere in the process, so a page
+    // that another test renders at that time would wait forever.
     static ROUTES_LISTED: std::sync::Once = std::sync::Once::new();
     ROUTES_LISTED.call_once(|| drop(leptos_axum::generate_route_list(App)));
     let service: Arc<dyn ClusterService> = FakeService::with(nodes);

@@ -1,4 +1,5 @@
-//! The player: shows a recording with the components of the Cluster and Timeline pages, which get another `Live`.
+//! The player shows a recording. It reuses the components of the Cluster and Timeline pages, and gives them a separate
+//! `Live` that is filled from the recording.
 //!
 //! The URL names the [`source`] and the position. Only the browser opens recordings, so the server renders only the
 //! list of lessons.
@@ -40,7 +41,8 @@ pub fn StaticPlayer() -> impl IntoView {
     provide_meta_context();
     provide_context(Live::from_view(ClusterView::default()));
     leptos::server_fn::client::set_server_url(".");
-    // Use the current path as the router's base, so that the browser handles all links outside it.
+    // Use the current path as the router's base. The router then ignores links outside that path, such as links to the
+    // manual, and the browser follows them normally.
     let base = location_pathname().unwrap_or_default();
     view! {
         <Router base>

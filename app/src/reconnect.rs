@@ -129,7 +129,8 @@ pub fn texts(
 
     Box::pin(futures_util::stream::unfold(socket, |mut socket| async move {
         loop {
-            // Create the timer inside an async block, so that it starts only if no frame is ready.
+            // Create the timer inside an async block. `select` polls that block only if no frame is ready, so no timer
+            // is created for frames that have already arrived.
             let silence = std::pin::pin!(async {
                 gloo_timers::future::TimeoutFuture::new(SILENCE_MS).await;
             });

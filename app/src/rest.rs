@@ -69,8 +69,8 @@ pub struct Listing {
     pub topics: Vec<wiber_protocol::line::TopicDetails>,
 }
 
-/// Returns the path of the shortest list of topics that contains `topic`. Unlike the route for one topic, a list needs no
-/// majority and causes no messages between the nodes.
+/// Returns the path of a topic-list request whose pattern matches `topic` as narrowly as possible. Unlike the route for
+/// one topic, the list route needs no majority and causes no messages between the nodes.
 pub fn listing_of(topic: &str) -> String {
     // A topic name may contain `>` as any of its parts, but a pattern may not. Replace such parts with `*`.
     let parts: Vec<_> = topic

@@ -11,8 +11,8 @@ pub struct IsPlayground(pub bool);
 
 /// Passes the [`UserRole`] and [`IsPlayground`] contexts from the server to the browser. A user who needs no token has no role.
 pub fn share_role() {
-    // Use a function pointer instead of a closure, so that this call and the call in `share_prefix` compile to the same
-    // wasm code.
+    // Use a function pointer instead of a closure, to keep the wasm file small. Each closure has its own type, so
+    // `SharedValue::new_str` would be compiled once for this call and once for the call in `share_prefix`.
     let name: fn() -> String = || use_context().map_or("", UserRole::name).to_owned();
     if let Some(role) = UserRole::from_name(&SharedValue::new_str(name).into_inner()) {
         provide_context(role);

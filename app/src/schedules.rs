@@ -72,8 +72,8 @@ fn steering(page: Loaded<SchedulePage>, operation: Operation) -> Callback<(Strin
     })
 }
 
-/// Shows the schedules of `topic`. An empty `topic` means all topics. `queues` lists the topics that are known to be queues
-/// with job records.
+/// Shows the schedules of `topic`. An empty `topic` means all topics. `queues` lists the topics that are known to be
+/// queues whose job details the cluster keeps.
 pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
     let (live, may_operate, shows_topic) = (use_live(), may(UserRole::Operate), topic.is_empty());
     let (after, operation) = (RwSignal::new(None::<String>), Operation::default());

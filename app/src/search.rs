@@ -124,7 +124,7 @@ impl Search {
         search
     }
 
-    /// Returns the amount found so far, or `None` if no jobs are left to search.
+    /// Returns the weighted count of the matches so far (see `weight`), or `None` if no jobs are left to search.
     fn unfinished(self) -> Option<usize> {
         self.found
             .read()

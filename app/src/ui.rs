@@ -27,9 +27,11 @@ pub fn percent(x: f64) -> String {
 
 /// Prepares a changing text for the `Title` component.
 ///
-/// On the server, the text is computed at once. Leptos keeps a request's signals in a thread-local arena, and
-/// `leptos_meta` reads the title after an `await` without restoring that arena. A signal would then be missing, or belong
-/// to another request. `leptos_meta` also does not escape the title.
+/// On the server, the text is computed at once, because signals cannot safely be read later. Leptos keeps a request's
+/// signals in a thread-local arena, and `leptos_meta` reads the title after an `await` without restoring that arena. A
+/// signal would then be missing, or belong to another request.
+///
+/// The server also escapes the text, because `leptos_meta` does not.
 pub fn title_text(text: impl Fn() -> String + Send + Sync + 'static) -> TextProp {
     if cfg!(feature = "ssr") {
         untrack(text).replace('&', "&amp;").replace('<', "&lt;").into()

@@ -175,8 +175,8 @@ pub fn WorkersPage() -> impl IntoView {
     });
     let typed = RwSignal::new(parameter(&search.read_untracked(), "find"));
     Effect::new(move |_| typed.set(parameter(&search.read(), "find")));
-    // After the selection changes, the old answer is shown until the new answer arrives. The headline must match the shown
-    // answer.
+    // Read the selection untracked, so that the headline changes only when a new answer arrives. Until then, the page
+    // still shows the answer for the previous selection, and the headline must match it.
     let title = memo(move || {
         let title = loaded.read(|of| Some(headline(of, &name.read_untracked(), &queue.read_untracked())));
         title.unwrap_or_else(|| "Workers".to_owned())

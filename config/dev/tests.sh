@@ -12,7 +12,8 @@ slow_simulation="mutants:: determinism:: filling:: hold_through_faults"
 # The files in end2end/tests and node/sdk/tests that belong to `main`.
 main_browser="(chat|conversation|failover|follow|job|light|members|messages|nodes|origins|reach|terminals|time|timeline)[.]spec"
 main_python="test_people.py test_scenarios.py test_python.py test_jobs.py test_tasks.py test_calls.py"
-# Makes the Raft engine validate its whole state at every access. That would cost the node of `./dev run` a sixth of its speed.
+# A cargo option that makes the Raft engine validate its whole state at every access. `./dev run` does not use it,
+# because the node would lose a sixth of its speed.
 validated="--config profile.dev.package.validit.debug-assertions=true"
 has_packages=""
 

@@ -66,8 +66,9 @@ install_tool() {
     tool_is "$name" "$version" && return
   fi
   echo "No prebuilt $name here; building it from crates.io."
-  # Optimise little, because a tool's build time matters more than its speed: without optimisation, cargo-leptos takes
-  # half the time to build. Only wasm-bindgen does real work, and it is small.
+  # Use a low optimisation level, because a tool's build time matters more than its speed. cargo-leptos gets none at
+  # all, which halves its build time. Only wasm-bindgen does heavy work, and it is small enough to build quickly at
+  # level 1.
   local level=1
   [ "$name" != cargo-leptos ] || level=0
   CARGO_PROFILE_RELEASE_OPT_LEVEL=$level CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=256 \
@@ -206,8 +207,8 @@ need_chromium() {
   export WIBER_CHROMIUM
 }
 
-# Unpacks Chromium and the libraries that this machine lacks, which needs no root. The build without windows takes 40 %
-# less processor time for the same tests.
+# Unpacks Chromium and the libraries that this machine lacks, without needing root. Uses the headless shell, which takes
+# 40 % less processor time than the full browser for the same tests.
 unpack_chromium() {
   local home=$1 package libraries
   local apt=(apt-get -qq -o "Dir::State::Lists=$home/apt/lists" -o "Dir::Cache=$home/apt" -o Debug::NoLocking=1 -o "APT::Sandbox::User=$(id -un)")

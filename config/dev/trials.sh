@@ -161,7 +161,8 @@ build_released() {
   rm -rf "$folder/source"
   mkdir -p "$folder/source/node/client/examples"
   cp node/sdk/tests/pairing.rs "$folder/source/node/client/examples/"
-  # With `-m`, the files are newer than what was built from another release.
+  # `tar -m` gives the files the current time. Cargo then sees them as newer than anything built from another release,
+  # and rebuilds.
   git archive "$1" | tar -xmf - -C "$folder/source" &&
     CARGO_TARGET_DIR=$folder CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --manifest-path "$folder/source/Cargo.toml" \
       --config profile.dev.package.wiber-node.opt-level=0 "${@:4}" &&

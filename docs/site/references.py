@@ -111,7 +111,9 @@ def private_gateway(programs: Path, work: Path, node_port: int) -> Iterator[Call
 
 
 def http(html: str) -> str:
-    """Takes the gateway's own rendering of OpenAPI. Its headings become Markdown, which the search and contents need."""
+    """Converts the gateway's HTML rendering of OpenAPI into a page. The headings become Markdown headings, because
+    the site's search and table of contents need those.
+    """
     [text] = re.findall(r"</h1>(.*)</main>", html, re.DOTALL)
     text = re.sub(r"<section[^>]*><h2>(.*?)</h2>", r"\n\n## \1\n\n", text)
     heading = r"<article id='([^']+)'><h3>([^<]*)(.*?)</h3>"

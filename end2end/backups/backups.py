@@ -129,7 +129,7 @@ def a_place_has_one_cluster_and_one_writer(lab: Lab, _: float) -> None:
     assert 'wiber_backup_age_seconds{kind="continuous"' in cluster.get(0, "/metrics").replace('node="n0",', "")
 
     cluster.ok("pub", "journal", "last")
-    # The backup must have the message after this time, so sleep instead of waiting for a condition.
+    # The test checks that the backup has the message within this time, so sleep instead of waiting for a condition.
     time.sleep(5)
     follower.kill()
     assert [record["text"] for record in restored(lab, place)[0]] == ["last"]

@@ -31,7 +31,8 @@ async def fetch(client: Client, stream: str, consumer: str, count: int) -> list[
 
 async def content(client: Client, stream: str) -> AsyncIterator[tuple[int, int, str, object, bytes]]:
     """Yields the sequence, the time in microseconds, the subject, the headers and the body of each message."""
-    # On a busy machine, a page takes longer than the 5 s after which an unused consumer is deleted.
+    # Raise the inactivity threshold. By default, an unused consumer is deleted after 5 s, and on a busy machine one
+    # page of messages takes longer than that.
     config = {"name": "reader", "ack_policy": "none", "inactive_threshold": 600 * 10**9}
     left = (await call(client, f"CONSUMER.CREATE.{stream}.reader", {"stream_name": stream, "config": config}))[
         "num_pending"
@@ -63,7 +64,8 @@ async def assert_same(source: Client, copy: Client, stream: str) -> None:
         for field in "stream_seq", "consumer_seq":
             assert theirs["delivered"][field] == ours["delivered"][field], f"{name}: {theirs} and {ours}"
         assert theirs["num_ack_pending"] == ours["num_ack_pending"], f"{name}: {theirs} and {ours}"
-        # The count of nats-server can be off by one after a message was deleted right behind its publish.
+        # Count the pending messages here instead of using nats-server's count. That count can be off by one if a
+        # message was deleted right after it was published.
         wanted, position = theirs["config"].get("filter_subject"), theirs["delivered"]["stream_seq"]
         waiting = sum(sequence > position and wanted in (None, subject) for sequence, subject in stored)
         assert ours["num_pending"] == waiting, f"{name}: {waiting} messages wait, not as in {ours}"

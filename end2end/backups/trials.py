@@ -26,8 +26,8 @@ def kept_moments_are_restored_from_a_throttled_bucket(lab: Lab, restores: float)
     follow(cluster, PLACE, "--keep", f"{KEEP_S}s")
     time.sleep(KEEP_S)
     for turn in range(int(restores)):
-        # Every second restore picks almost the oldest kept time. Its files must not expire while the restore reads
-        # them.
+        # Every other restore picks a time just inside the retention period. The backup's files for that time are about
+        # to expire, and must stay until the restore has read them.
         at = time.time() - (KEEP_S - 5 if turn % 2 else random.uniform(10, KEEP_S - 5))
         journal, _ = restored(lab, PLACE, "--at", datetime.fromtimestamp(at, UTC).isoformat())
         least = sum(confirmed < at - CLOCK_S for _, confirmed in writer.times)
@@ -44,7 +44,7 @@ def kept_moments_are_restored_from_a_throttled_bucket(lab: Lab, restores: float)
 
 def requests_are_few_and_the_backup_is_close(lab: Lab, seconds: float) -> None:
     cluster, s3 = with_journal(lab), S3(lab)
-    # A timer makes the idle cluster write its clock into the log.
+    # Publish a delayed message. While its timer is pending, even the idle cluster writes its clock into the log.
     cluster.ok("pub", "later", "x", "--delay", f"{seconds + 60:.0f}s")
     follow(cluster, PLACE)
     until("a backup", lambda: has_backup(cluster))

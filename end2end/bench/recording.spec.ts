@@ -1,5 +1,7 @@
-// Measures what recording costs, and how long a jump takes: `./dev bench page recording`. Needs Linux and a quiet machine.
-// One thread records. On a saturated machine, its share of all processor time is the throughput that recording takes.
+// Measures what recording costs, and how long a jump takes: `./dev bench page recording`. Needs Linux and a quiet
+// machine.
+// Recording runs on one thread. On a saturated machine, that thread's share of all processor time equals the share of
+// throughput lost to recording.
 // WIBER_SECONDS sets the length of each load.
 import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';

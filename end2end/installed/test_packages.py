@@ -128,7 +128,8 @@ def test_the_programs_run_with_the_glibc_that_the_packages_claim(programs: Path,
     if shutil.which("dpkg-deb"):
         assert f"libc6 (>= {version})" in run("dpkg-deb", "--field", only("*.deb"), "Depends")
 
-    # The programs start each other, so each copy must name the old loader and libraries itself.
+    # Patch the old loader and libraries into a copy of each program. Starting one program through the old loader would
+    # not be enough, because the programs start each other.
     loader, patchelf = libraries / f"ld-{version}.so", f"{GLIBC}/bin/patchelf"
     for name in PROGRAMS:
         copy = shutil.copy(programs / name, tmp_path)

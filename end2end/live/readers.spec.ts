@@ -103,7 +103,7 @@ test('prompt, slow and late readers get every record once and in order through k
   await store(1, 10);
   await complete([...prompt, ...slow]);
 
-  // This is more than the kernel buffers for a socket, so the slow readers fall behind in the gateway.
+  // Store more data than the kernel buffers for a socket, so that the paused readers fall behind inside the gateway.
   for (const reader of slow) reader.setPaused(true);
   for (const _ of range(6)) await store(50, 20_000);
   await complete(prompt);

@@ -46,7 +46,8 @@ test('200 users get each of their messages once and in order through kills and c
   const talking = Promise.all(seats.map(async ({ user, channel, sent }) => {
     do {
       await delay(Math.random() * 3_000);
-      // Both users of a conversation choose the same ids.
+      // Both users of a conversation use the same sequence of ids. One user's message must not count as a duplicate of
+      // the other's.
       const id = `${channel}-${sent.length}`;
       const { offset, duplicate } = await user.call<{ offset: number; duplicate: boolean }>('send', { channel, id, data: { id } });
       sent.push(`${offset} ${user.name} ${id}`);
@@ -74,8 +75,8 @@ test('200 users get each of their messages once and in order through kills and c
     await eventually(`${user.name} has all of ${channel}`, () => received.length >= all.length);
     const { offset, read, unread } = (await listed(seat))!;
     expect({ received, offset, unread }, `${user.name} in ${channel}`).toEqual({ received: all, offset: all.length, unread: all.length - read });
-    // A send also moves the sender's read marker, but a fault can prevent that. So the marker may be behind the last
-    // send.
+    // Sending a message also moves the sender's read marker to it, unless a fault intervenes. So the marker may be at
+    // or before the last sent message.
     const lastSent = Number.parseInt(sent.at(-1)!);
     expect(read).toBeLessThanOrEqual(lastSent);
     await user.call('read', { channel, offset: lastSent });

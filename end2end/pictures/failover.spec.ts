@@ -54,7 +54,8 @@ test('the recording of a failover, and its moving picture', async ({ cluster, da
   for (let frame = 0; frame <= last; frame++) {
     await player.expectFrame(frame);
     const headline = (await dashboard.headline.textContent())!.replace(/alive.*/, '');
-    // Keep a frame with a new leader or number of nodes on screen long enough to be read.
+    // Take a picture of every fourth frame, and of each frame whose headline has a new leader or number of nodes. Show
+    // a new headline for longer, so that it can be read.
     if (headline !== before || frame % 4 === 0) {
       pictures.push(...UPNG.toRGBA8(UPNG.decode(new Uint8Array(await page.screenshot({ clip })).buffer)));
       delays.push(headline === before ? 350 : 1_500);

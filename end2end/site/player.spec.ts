@@ -63,7 +63,8 @@ test('a file with senseless numbers and names neither crashes nor hangs the page
     state = (state * 48_271) % 2_147_483_647;
     return String(values[state % values.length]);
   };
-  // Each of these values is within the limits of a file, so the figures have to draw it.
+  // These values are extreme, but valid in a recording file. The player accepts them, so the figures must be able to
+  // draw them.
   const edits: [RegExp, (string | number)[]][] = [
     [/(?<="(\w*index|term|\w*_count|silence_ms|\w*ack_ms|uptime_ms|lamport|\w*_us)":)\d+/g, [0, 1, 2 ** 32, 2 ** 54]],
     [/(?<="(\w*offset_ms|error_bound_ms|rtt_ms|delay_ms|tolerance_ms|suspicion|records_per_s)":)[-\d.e]+/g, [0, -1, 1e-300, 1e308, -1e308]],

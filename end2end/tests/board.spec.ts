@@ -54,7 +54,8 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   hung.write('SUBSCRIBE reports --group workers --max-in-flight 1\n');
   const attention = async (): Promise<{ text: string }[]> => (await (await request.get('/api/attention')).json()).items;
   const troubles = async () => (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => /^\w+: /.test(text));
-  // Keep a pull waiting at all times, because a rate limit counts as holding jobs back only while it is used up.
+  // Keep a pull waiting at all times, so that the rate limit stays exhausted. Only an exhausted limit is reported as
+  // holding jobs back.
   let isWorking = true;
   const work = async ({ pull, call }: typeof slow, badOffset?: number) => {
     while (isWorking) {

@@ -48,7 +48,7 @@ class Guide {
     let file = '';
     for (const [, code = ''] of readFileSync(join(ROOT, 'docs/chat.md'), 'utf8').matchAll(/^```(?:js|html)\n(.*?)^```/gms)) {
       file = /^(?:\/\/|<!--) (\S+)/.exec(code)?.[1] ?? file;
-      // The page's address chooses its gateway, in place of a load balancer.
+      // The test has no load balancer. Instead, the `port` parameter in the page's URL chooses the gateway.
       const balanced = code.replace(':8000/', ':" + new URLSearchParams(location.search).get("port") + "/');
       appendFileSync(path(file), balanced.replace('listen(3000', `listen(${this.cluster.ports.proxy}`));
     }

@@ -25,7 +25,7 @@ test('after wiber up, the page says how to connect, and switches faults on', asy
   execFileSync(WIBER, (await page.locator('.addresses code').innerText()).split(' ').slice(1));
   await expect(dashboard.message('hello')).toBeVisible();
 
-  // The nodes' events can arrive later than the message.
+  // Retry, because the nodes' trace events can arrive later than the message.
   await expect(async () => {
     await dashboard.open('/timeline');
     await dashboard.pause();

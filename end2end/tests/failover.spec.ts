@@ -78,7 +78,7 @@ test('a killed leader is replaced within 2 s, and no acknowledged message is los
   const texts = records.map((record) => record.text);
   expect(texts.indexOf('ada: before')).toBeLessThan(texts.indexOf('ada: after'));
   for (const text of ['ada: before', 'ada: after']) expect(texts.filter((one) => one === text)).toHaveLength(1);
-  // A slow run publishes more messages than the page keeps.
+  // Compare only the newest records, because a slow run publishes more messages than the page keeps.
   const kept = records.slice(-MESSAGES_KEPT).map(({ id, offset, lamport }) => ({ id, offset, lamport }));
   await expect.poll(() => dashboard.positions()).toEqual(kept);
 });

@@ -170,8 +170,8 @@ test.describe('with --allow-faults', () => {
     process.kill(second, 'SIGSTOP');
     await cluster.startGateway();
     await soon(kinds).toEqual(['cut', 'freeze']);
-    // The gateway must not know of the next freeze. It detects freezes while it adopts a node, so wait until n1 is
-    // adopted. After the signal, wait until the process has stopped.
+    // The gateway must not notice the next freeze. It detects a freeze only while it adopts a node, so first wait until
+    // n1 is adopted. After sending the signal, wait until the process has really stopped.
     await soon(async () => (await get(`${cluster.url}/api/cluster`)).nodes[0].process.state).toBe('running');
     process.kill(first, 'SIGSTOP');
     await soon(async () => execFileSync('ps', ['-o', 'state=', '-p', String(first)], { encoding: 'utf8' })).toContain('T');

@@ -102,7 +102,8 @@ test('what is pasted is published, and old data is marked', async ({ cluster, da
   await expect(page).toHaveTitle(/^Paused: /);
   const still = await page.getByRole('main').innerText();
   await ask(cluster.port(leader), `PUB ${CONVO} meanwhile`, /^OK /);
-  // Frames still arrive during the pause, and a page that is not paused would paint each of them.
+  // Wait for several more frames, which still arrive during the pause. A page that was not paused would have painted
+  // them, so an unchanged page proves the pause.
   const before = frames;
   await expect.poll(() => hasArrived && frames > before + 3).toBe(true);
   expect(await page.getByRole('main').innerText()).toBe(still);
@@ -141,8 +142,8 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
   await tour.getByRole('button', { name: 'Finish' }).click();
   await expect(tour).toHaveCount(0);
 
-  // A restarted node may be the first to ask for votes, and then the election replay has no "silence" step. Retry until
-  // the events of the restarted nodes have arrived.
+  // If a restarted node is the first to ask for votes, the election replay must have no "silence" step. The replay can
+  // show that only once the events of the restarted nodes have arrived, so retry until then.
   await expect(async () => {
     const { steps } = await newestElection(page.request);
     expect(steps.map(({ label }) => label)).not.toContain('silence');

@@ -51,7 +51,7 @@ test('a node’s page shows its log, names a slow disk, and outlives the node', 
     await publisher.stop();
   }
 
-  // A request for the log can be under way when the node ends.
+  // Allow a failed request for the log, because one can be in flight when the node is killed.
   expectedConsole.push(/\/log\b/);
   await dashboard.act(id, 'kill');
   await expect(dashboard.headline).toContainText(`${id} is stopped`);
@@ -112,7 +112,8 @@ test('a terminal takes 5,000 lines a second, searches them and fills the window'
   await expect(page).toHaveURL(/lines=10000/);
   await expect(page.locator('.tty[data-link="live"]')).toHaveCount(3);
 
-  // Locators visit every element of the page, which takes seconds with 10,000 lines.
+  // Use an element handle instead of a locator. A locator visits every element of the page, which takes seconds with
+  // 10,000 lines.
   const element = (await screen.elementHandle())!;
   await page.getByRole('searchbox').focus();
   const gaps = await page.evaluateHandle(() => {

@@ -32,8 +32,9 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
     await dashboard.open('/faults');
     await button('Switch faults on').press('Enter');
     await expect(page.getByRole('group', { name: 'Partition' }).getByRole('button')).toHaveCount(15);
-    // Keep a client writing to the leader throughout. The logs diverge only if a message reaches the leader before it
-    // notices the loss of its majority, and on a busy machine the page's own messages come too late.
+    // Keep a separate client writing to the leader throughout. The logs diverge only if a message reaches the leader
+    // before the leader notices that it has lost its majority. On a busy machine, messages sent from the page would
+    // come too late.
     await expect(async () => {
       await request.post('/api/faults/heal');
       await expect(dashboard.headline).toContainText('No fault is injected');

@@ -109,7 +109,8 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await page.keyboard.press('Enter');
     await enter('button', 'cancel all delayed jobs that contain “remind”');
     await expect(region('Jobs')).toContainText(/\(2\sjobs\)\?/);
-    // Wait over a second before adding a job, because the page allows for its figures being up to a second old.
+    // Wait over a second before adding the job that must not be cancelled. The page's action covers jobs published up
+    // to a second after its figures, because the figures can be that old.
     const now = async () => ((await (await request.get('/api/cluster')).json()) as { at_ms: number }).at_ms;
     const asked = Date.now();
     await expect.poll(now).toBeGreaterThan(asked + 1_100);

@@ -56,7 +56,7 @@ for (const [name, location] of [
   test(`a login link works behind ${name}`, async ({ cluster, dashboard }) => {
     const url = await behindNginx(cluster, '/wiber/', location);
     expect((await fetch(`http://127.0.0.1:${cluster.ports.proxy}/wiber/api/cluster`)).status).toBe(401);
-    // The link is on another site, as in a chat.
+    // Click the link from another site, as a user does who gets it in a chat message.
     await dashboard.page.setContent(`<a href="${url}?token=${cluster.token('operate')}">Wiber</a>`);
     await dashboard.page.getByRole('link').click();
     await dashboard.expectLive();

@@ -214,7 +214,8 @@ test('the texts of a file stay text', async ({ dashboard, page, request }) => {
   await page.locator('.past').press('Shift+ArrowRight');
   for (const next of ['Frame by frame', 'Timeline', 'Elections', 'Back to the lesson']) {
     await expect(dashboard.headline).toContainText(tag);
-    // A selection draws the timeline as SVG.
+    // Select an event. That switches the timeline from the canvas to SVG, where unescaped markup would become an
+    // element.
     for (const diagram of await page.locator('.diagram').all()) await diagram.press('ArrowLeft');
     await expect(page.locator('#tag')).toHaveCount(0);
     await player.follow(next);

@@ -233,7 +233,8 @@ test('a false clock leaves every node in the raw view', async ({ cluster, dashbo
     [5_000, /n3’s clock is 5.0\ss ahead/],
   ] as const) {
     await page.request.post('/api/fn/clock_fault', { data: { node: 'n3', skew_ms }, failOnStatusCode: true });
-    // Each node sends its events on its own, and a pause keeps only those that have arrived.
+    // Retry until the paused diagram shows the clock difference. The nodes send their events independently, and pausing
+    // keeps only the events that have arrived by then.
     await expect(async () => {
       await page.getByRole('slider').press('End');
       for (let n = 1; n <= 3; n++) await cluster.publish('lobby', `message ${n}`);

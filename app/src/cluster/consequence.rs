@@ -8,8 +8,8 @@ use wiber_api::{
 };
 use wiber_protocol::status::{Outlook, Verdict};
 
-/// The buttons of a node, each as the action that it offers in the node's current state. No button is ever removed, so
-/// the focus stays where it is.
+/// The buttons of a node. Each function returns the action that its button offers in the node's current state, such as
+/// Stop or Start. A button changes its action instead of disappearing, so that it keeps the focus.
 pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
     |node| {
         if node.runs() {

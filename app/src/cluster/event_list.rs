@@ -32,8 +32,8 @@ impl Line {
     }
 }
 
-/// Returns the lines for `events`, newest first, with a heading above each term. An event that names an older term than
-/// its predecessor is listed under the newer term.
+/// Returns the lines for `events`, newest first, with a heading above each term. Each term appears once: if an event of
+/// term 3 comes after an event of term 4, both are listed under term 4.
 fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     sort_by_key(&mut events, |event| (event.order, event.seq));
     let mut lines = Vec::new();
@@ -49,8 +49,8 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     lines
 }
 
-/// Returns `wanted` without its new lines, except for one. A line is new if it is not in `drawn`. If the two lists have
-/// no line in common, returns all of `wanted`.
+/// Returns the next step from `drawn` towards `wanted`: the lines of `wanted` that are already drawn, plus the first
+/// line that is not. If the two lists have no line in common, returns all of `wanted`.
 fn one_more(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     if wanted.iter().any(|line| drawn.contains(line)) {
         let mut has_room = true;

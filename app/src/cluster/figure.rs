@@ -146,7 +146,8 @@ fn replaced(node: Memo<NodeView>) -> Memo<Option<Entries>> {
         let (before, entries) = &mut *seen.write_value();
         *entries =
             log_match::discarded(before, &status).or(entries.filter(|_| before.raft_id == status.raft_id));
-        // A recording can go back to a time before the entries were discarded.
+        // Forget the discarded entries if time has gone backwards. That happens when the user rewinds a recording,
+        // possibly to a moment before the entries were discarded.
         if status.clock.lamport < before.clock.lamport {
             *entries = None;
         }

@@ -109,7 +109,7 @@ pub fn LatencyAxis() -> impl IntoView {
     }
 }
 
-/// Explains a Lamport time that is high because its node has restarted.
+/// Returns a note that explains why the node's Lamport time jumped at its restart, or `None` if it did not jump.
 pub fn lamport_jump(clock: &wiber_protocol::status::ClockStatus) -> Option<String> {
     let start = grouped(clock.lamport_start.filter(|start| *start > 0)?);
     Some(format!(
@@ -189,7 +189,7 @@ fn latencies(node: &NodeView) -> Vec<Latency> {
     let fsync = Latency {
         name: "fsync".into(),
         // For a slow disk, show the slow flush latency instead of the percentiles. The percentiles cover 1,024 flushes,
-        // so they would contradict the verdict "slow disk" for a long time.
+        // so they keep looking healthy long after the page has begun to say "slow disk".
         from_ms: ms(node.slow_flush_us.map(u64::from).or(status.storage.fsync_p50_us)),
         to_ms: ms(status.storage.fsync_p99_us).filter(|_| node.slow_flush_us.is_none()),
         instead: "none yet",

@@ -27,8 +27,8 @@ mod observer {
     use wasm_bindgen::{JsCast, closure::Closure};
     use web_sys::{HtmlElement, IntersectionObserver, IntersectionObserverEntry, IntersectionObserverInit};
 
-    /// A dock counts as near the viewport within this margin. The margin is smaller than the gap between the first
-    /// screen and the first dock.
+    /// A dock counts as near the viewport if it is within this margin. The first dock is farther than this below the
+    /// first screen, so it does not load until the user scrolls.
     const NEAR: &str = "24px";
 
     /// Observes an element's intersection with the viewport until this value is dropped.

@@ -88,7 +88,7 @@ pub(super) fn other_conversation(context: Context) -> AnyView {
                 wiber_api::words::encoded(&other.value()),
                 wiber_api::words::encoded(&context.sender.read_untracked())
             );
-            // The address already contains the path prefix.
+            // `address` already contains the gateway's path prefix, so the router must not add the prefix again.
             navigate(&address, crate::pages::in_place());
         }
     };

@@ -161,7 +161,8 @@ async fn ensure_history(context: Context) -> HistoryState {
 /// Handles the frames in batches, so that a busy topic does not repaint the list for every message.
 async fn read_frames(socket: WebSocket, context: Context, origin: Origin, backoff: &mut Backoff) -> NextStep {
     const MAX_BATCH: usize = 4_096;
-    /// Returns the pause after a batch of `frames` frames, in milliseconds. There is no pause after a full batch.
+    /// Returns how long to wait after handling a batch of `frames` frames, in milliseconds. A full batch gets no pause,
+    /// because more frames are probably waiting.
     fn pause_ms(frames: usize) -> u32 {
         match frames {
             MAX_BATCH => 0,
@@ -311,8 +312,8 @@ async fn send(message: Outgoing, convo: &str, context: Context) {
     });
 }
 
-/// Makes one attempt to publish a message, and returns the node's answer. If `marks` is true, it then moves the
-/// sender's read marker.
+/// Makes one attempt to publish a message, and returns the node's answer. If `marks` is true, a stored message is also
+/// marked as read for its sender.
 async fn attempt(
     convo: &str,
     id: &str,

@@ -34,7 +34,8 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
         let Some(list) = list.get_untracked() else { return };
         let (top, has_risen) = (list.scroll_top(), list.scroll_top() < last_top.get_value());
         last_top.set_value(top);
-        // New lines also increase the distance to the end of the list, so only scrolling up counts as leaving the end.
+        // Clear `is_at_end` only if the user has scrolled up. The distance to the end is not enough to decide that,
+        // because the distance also grows when new lines are added.
         let is_near = list.scroll_height() - top - list.client_height() <= END_REACH_PX;
         if (is_near || has_risen) && is_near != is_at_end.get_untracked() {
             is_at_end.set(is_near);
@@ -80,8 +81,8 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
     .into_any()
 }
 
-/// Scrolls to the end when a line is added, unless the user has scrolled back and written nothing since. Also tells the
-/// messenger which messages the user has seen.
+/// Scrolls to the end when a line is added, if the list was already at its end or the user has just sent a message.
+/// Also tells the messenger which messages the user has seen.
 fn follow_newest(
     context: Context,
     list: NodeRef<html::Div>,

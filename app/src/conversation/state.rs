@@ -164,7 +164,7 @@ impl Transcript {
         Some(self.stored.front()?.view.offset)
     }
 
-    /// Returns the offset below which the topic may have further messages.
+    /// Returns the offset of the oldest loaded message if the topic may have older messages. Otherwise returns `None`.
     pub fn earlier_than(&self) -> Option<u64> {
         self.first_offset().filter(|first| *first > self.start.max(1))
     }

@@ -69,7 +69,7 @@ impl Player {
             });
             match timer {
                 Some(timer) => on_cleanup(move || timer.clear()),
-                // The replay stops at the last step, or when the tab is hidden.
+                // No timer is set at the last step or while the tab is hidden. Stop the replay in both cases.
                 None if before == Some(true) => is_playing.set(false),
                 None => {}
             }

@@ -46,7 +46,7 @@ fn arrow(model: &Model, selection: &Selection, from: usize, to: usize) -> Markup
     let (dx, dy) = (end.0 - start.0, end.1 - start.1);
     let length = dx.hypot(dy);
     let offset = if count > FEW_NODES { 4.0 } else { 8.0 };
-    // A point at a distance from the sender, and to the right of the arrow.
+    // Formats the point that lies `along` units from the sender and `aside` units to the right of the arrow.
     let at = |along: f64, aside: f64| {
         let (along, aside) = (along / length, (aside + offset) / length);
         format!(

@@ -1,7 +1,8 @@
 //! A model of the cluster, which works out what a set of faults does to publishing.
 //!
-//! The cluster's verdict decides whether messages are stored, and this model adds how fast. A publish takes as long as
-//! the slowest member of the fastest majority. A heartbeat counts only if it is answered within one heartbeat interval.
+//! The cluster's verdict says whether messages can be stored at all. This model adds how long a publish takes: the
+//! leader needs answers from a majority, so it waits for the slowest node of the fastest majority. A heartbeat counts
+//! only if it is answered within one heartbeat interval.
 
 use wiber_api::{injected, node_state::ClusterSummary, sort::sort_by_key, view::NodeView};
 use wiber_protocol::status::{self, Fault, FaultKind, Quorum};
@@ -38,8 +39,8 @@ pub(super) enum PublishForecast<'a> {
     },
     /// The answers of a majority arrive, but too late for the leader's timeouts.
     Unstable,
-    /// Only the `candidates` reach a majority. `is_late` is true if a candidate still receives the old leader's
-    /// heartbeats.
+    /// An election follows. Only the `candidates` can win it, because only they reach a majority. `is_late` is true if
+    /// a candidate still receives the old leader's heartbeats, which delays the election.
     Election { candidates: Vec<&'a str>, is_late: bool },
     /// No node reaches a majority.
     Stops,

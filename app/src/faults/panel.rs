@@ -124,7 +124,8 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
             .to_string()
         })
     });
-    // The button heals the fault while the field shows the amount that is in effect.
+    // If the amount in the field is already in effect, the button heals the fault (amount 0). Otherwise the button sets
+    // that amount.
     let request = memo(move || {
         let (least, most) = kind.amounts().into_inner();
         let amount = text
@@ -147,7 +148,8 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
             studio.set(&fault);
         }
     };
-    // Use a memo, because an effect would miss a change of the model if `request` keeps its value.
+    // The forecast must be a memo. If an effect computed it, the effect would miss any change of the model that leaves
+    // `request` unchanged.
     let outlook = memo(move || match request.get() {
         Ok(fault) => forecast::of_fault(&studio.model.read(), &fault),
         Err(obstacle) => obstacle,

@@ -67,7 +67,8 @@ pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
     if voters.len() >= model.majority() {
         return with_spare_node(leader, &voters, voters.len() + 2 - model.majority());
     }
-    // The cluster needs every running node for a majority, so each scenario has a single fault on one node.
+    // The cluster needs every running node for a majority, so a fault on one node already affects it. Each scenario
+    // therefore injects only one fault.
     let of_one =
         |title, kind, node, amount| with_forecast(model, title, vec![Fault::new(kind, node, None, amount)]);
     vec![

@@ -30,8 +30,8 @@ pub(super) fn smaller_sides(nodes: &[String]) -> Vec<Vec<String>> {
     distinct.take(MAX_PARTITIONS).map(names).collect()
 }
 
-/// Returns the changes after which exactly the links between `side` and the other nodes are cut. An empty side heals
-/// all cuts. A node that is down or frozen accepts no change.
+/// Returns the changes that cut every link between `side` and the other nodes, and heal all other cuts. An empty side
+/// heals all cuts. Nodes that are down or frozen are skipped, because they accept no changes.
 pub(super) fn changes(model: &Model, side: &[String]) -> Vec<Fault> {
     let mut changes = Vec::new();
     for from in model.nodes.iter().filter(|node| model.is_up(node)) {

@@ -122,8 +122,8 @@ impl Studio {
     /// all cuts.
     pub(super) fn cut_off(self, side: &[String]) {
         let mut model = self.model.get_untracked();
-        // If a scenario with faults is running, heal it first. Otherwise its end would heal a part of the new
-        // partition.
+        // If a scenario with faults is running, heal its faults first. Otherwise the scenario would heal them when it
+        // ends, which could restore links that the new partition has cut.
         let heals_first = self
             .playback
             .get_untracked()
@@ -160,8 +160,8 @@ impl Studio {
     }
 }
 
-/// Reads the selection from the URL. The default is the leader when the page opens, so that an election does not change
-/// what a button does.
+/// Reads the selection from the URL. The default is the node that was the leader when the page opened. The default does
+/// not follow later elections, so that a button never switches to another node under the user's hand.
 fn selection(model: Memo<Model>) -> Memo<Selection> {
     let query = use_query_map();
     let first_leader = model.read_untracked().leader.clone();

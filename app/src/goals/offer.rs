@@ -79,7 +79,8 @@ async fn accept(
             runs.value.try_set(Some(
                 rest::send("POST", "/api/goals", Some(Body::json(&request))).await?,
             ));
-            // Reload, which also discards the answer to any older request that is still in flight.
+            // Reload the runs. This also discards the answer to any older request still in flight, which would
+            // overwrite the value that was just set.
             runs.reload();
         }
         OfferedAction::Nothing => {}

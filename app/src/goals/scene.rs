@@ -58,8 +58,8 @@ pub(super) fn scene(scene: Scene) -> AnyView {
     .into_any()
 }
 
-/// Returns the node named in the URL, or else the scene's default node. The default does not change while the cluster is
-/// disturbed.
+/// Returns the node named in the URL, or else the scene's default node. If the cluster's current state allows no
+/// default, keeps the previously chosen node.
 fn chosen_node(scene: Scene) -> Memo<Option<String>> {
     let (live, query) = (use_live(), use_query_map());
     Memo::new(move |before: Option<&Option<String>>| {

@@ -94,8 +94,8 @@ struct Counted {
     skipped: u64,
 }
 
-/// Sends the action in `request`. Leaves out jobs that were published or died after `until_ms`, because the user has
-/// not seen them.
+/// Sends the action in `request`. Skips jobs that were published after `until_ms` or became dead after it, because the
+/// user has not seen those jobs.
 pub(super) async fn send(group_path: String, request: Request, until_ms: i64) -> Result<String, ApiError> {
     let (verb, mut all) = (request.verb, Counted::default());
     let told = move |count| match (verb, count) {
@@ -134,8 +134,9 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             let body = Body::json(&json!({ "offsets": [offset] }));
             all = rest::send("POST", &format!("{group_path}/{verb}"), Some(body)).await?;
         }
-        // Redrive all dead jobs with the group's `all` request. That request also skips the dead letters of an earlier
-        // topic with the same name, and unparks keys whose dead letters were deleted.
+        // To redrive all dead jobs, use the group's `all` request, which handles two special cases. It skips dead
+        // letters that belong to an earlier topic with the same name. It also unparks keys whose dead letters were
+        // deleted.
         Chosen::Matching(filter)
             if verb == "redrive"
                 && filter
@@ -249,7 +250,8 @@ impl Actions {
     }
 
     pub(super) fn request(self, request: Request) {
-        // Add a second to the report's time, because the report that the page shows can be that old.
+        // The action covers the jobs up to the time of the shown report. Add a second, because the report can be up to
+        // a second old.
         let until_ms = self.group.all.read(|topic| topic.at_ms) + 1_000;
         if matches!(request.verb, "cancel" | "drop") {
             self.operation.result.set(None);

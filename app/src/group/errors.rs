@@ -46,8 +46,8 @@ fn failed(group: Group) -> u64 {
     })
 }
 
-/// Returns a tuple for each state that has jobs with this kind of error: the state, the number of jobs, and the list
-/// position before the first job.
+/// Returns a tuple for each state that has jobs with this kind of error: the state, the number of jobs, and the `after`
+/// position that makes the job list start at the first of these jobs.
 fn states(of: &ErrorKind) -> impl Iterator<Item = (JobState, u64, u64)> {
     let both = [
         (JobState::Retrying, of.retrying, of.after),
@@ -64,7 +64,8 @@ fn filter(of: &ErrorKind, state: JobState) -> Filter {
     }
 }
 
-/// Returns the verb and the label of each button for a state. The labels of a row must differ.
+/// Returns the verb and the label of each button for the jobs in `state`. One row can have buttons for two states, so
+/// "cancel dead" is used to keep the labels distinct.
 fn offers(group: Group, state: JobState) -> impl Iterator<Item = (&'static str, &'static str)> {
     verbs(state, group.is_queue())
         .iter()

@@ -163,7 +163,8 @@ fn pace(group: &GroupReport, of: &Progress) -> String {
             "All workers are busy, so another one would help. ",
         ),
     };
-    // A rate limit lets the first jobs start at once, so the recent throughput says little about the remaining jobs.
+    // Estimate no remaining time under a rate limit. The limit lets the first jobs start in a burst, so the recent
+    // throughput says little about how fast the remaining jobs will run.
     let is_rate_limited = matches!(of.held_by, Some(LaneWait::Rate | LaneWait::LaneRate));
     let left = of
         .left_ms
@@ -248,5 +249,6 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         .join(" ")
 }
 
-/// Before log format 3, the nodes deliver at most this many messages, counted from the oldest unacknowledged message.
+/// The delivery window before log format 3: the nodes deliver no message that is more than this many messages ahead,
+/// counting from the oldest unacknowledged message.
 const OLD_WINDOW: u64 = 1_024;

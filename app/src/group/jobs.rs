@@ -57,7 +57,8 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     )
 }
 
-/// Returns the job state that is most informative about the group.
+/// Returns the job state that says most about the group. The state related to the group's worst problem is preferred,
+/// for example `Running` if a job hangs.
 pub(super) fn telling_state(group: &GroupReport) -> JobState {
     let first = match group.summary.progress().harms.first() {
         Some(Harm::Lost) => JobState::Lost,

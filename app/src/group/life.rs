@@ -122,7 +122,8 @@ impl Story {
     }
 
     /// Returns the kind of the message's last step in `group`. Returns `None` while the message waits for an earlier
-    /// message with its key, because its recorded steps then date from before the group was moved back.
+    /// message with the same key. A waiting message can have steps only if the group was moved back, and those steps
+    /// are from before the move.
     pub(super) fn last_step(self, group: &str) -> Option<Kind> {
         let life = self.life.value.read();
         let own = life.as_ref()?.groups.iter().find(|life| life.group == group)?;

@@ -46,7 +46,8 @@ pub(super) fn named(runs: &[&PendingRecords]) -> String {
     )
 }
 
-/// Draws a column for each step in which a member received messages that it still holds.
+/// Draws a histogram of how long a member has held its messages. Each column covers one of the `STEPS` intervals of the
+/// acknowledgement timeout.
 pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> Markup {
     let step_of = |run: &PendingRecords| {
         (timeout_ms.saturating_sub(run.remaining_ms) * STEPS / timeout_ms.max(1)).min(STEPS - 1)

@@ -62,7 +62,8 @@ pub fn GroupPage() -> impl IntoView {
     let (exists, deleting) = (memo(move || group.read(|_, _| true)), Operation::default());
     let (errors, actions) = (errors::load(group), Actions::new(group));
     let search = use_location().search;
-    // Switching to another group resets the job list.
+    // The memo includes the group's path, so that switching to another group rebuilds the board and resets its job
+    // list.
     let shown = memo(move || {
         let as_group = parameter(&search.read(), "view") == "group";
         exists
@@ -149,7 +150,8 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
                 .nth(ERROR_CHARS)
                 .map_or(text.clone(), |(end, _)| format!("{}…", &text[..end]));
             let has_others = count(&most) < all;
-            // Omit the most common error if the job that the headline names may have a different error.
+            // The headline about a poison job names one job. If the jobs have several kinds of error, that job may not
+            // have the most common one, so the error is left out.
             let is_doubtful =
                 worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
             (count(&most) > 0 && !is_doubtful)
@@ -296,7 +298,7 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
     .into_any()
 }
 
-/// Renders the page's sections for a queue whose jobs have records.
+/// Renders the page's sections for a queue, if the cluster keeps the details of its jobs.
 fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions) -> AnyView {
     let (topic, [states, list]) = (group.all.topic, queue::jobs(group, actions));
     let figures = load_figures(topic.get());

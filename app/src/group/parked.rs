@@ -45,8 +45,9 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
         record.headers.get("dead-topic")?,
         record.headers.get("dead-group")?,
     );
-    // Offer the button only in the group's own dead-letter topic, because the offset is not valid in a copy of that
-    // topic. An overlong topic name is shortened and ends in `~` and a hash.
+    // Offer the button only in the group's own dead-letter topic. The button redrives by offset, and an offset from a
+    // copy of that topic would not be valid. The second test accepts an overlong topic name, which the cluster shortens
+    // and ends with `~` and a hash.
     let own = format!("dead.{topic}.{group}");
     if record.topic != own
         && record

@@ -1,5 +1,5 @@
-//! The parts that a queue's board adds to a group's board, once the cluster keeps job records: nine job states, jobs by id
-//! and name, and the settings that differ from the application's code.
+//! The parts that a queue's board adds to a group's board, once the cluster keeps the details of jobs: nine job states,
+//! jobs by id and name, and the settings that differ from the application's code.
 
 mod address;
 mod list;
@@ -53,7 +53,7 @@ impl Board {
     /// Returns whether loading the list may scan so many jobs that the page should not reload it every few seconds.
     fn is_costly(self) -> bool {
         const MAX_REREAD_JOBS: u64 = 5_000;
-        // These states have no index, so finding their few jobs means scanning all done jobs.
+        // Cancelled and lost jobs have no index of their own. Finding even a few of them means scanning all done jobs.
         let is_rare = matches!(
             self.address.read().state,
             Some(JobStatus::Cancelled | JobStatus::Lost)
@@ -77,8 +77,8 @@ fn api_path(group: Group, rest: &str) -> String {
     text_if(!name.is_empty(), format!("/api/queues/{}{rest}", encoded(&name)))
 }
 
-/// Returns the job counts from a group's report. The report needs no majority, but its count of sleeping jobs is a few
-/// seconds old.
+/// Returns the job counts from a group's report. The report is available even without a majority of nodes. Its count of
+/// sleeping jobs is a few seconds old.
 fn reported(topic: &TopicGroups, group: &GroupReport) -> QueueCounts {
     let mut queue = Queue::default();
     (queue.counts, queue.scheduled) = (group.counts.unwrap_or_default(), topic.delayed);

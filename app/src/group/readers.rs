@@ -169,7 +169,8 @@ pub(super) fn row(group: Group) -> AnyView {
 fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     let bar = memo(move || {
         let scale = groups.read(Scale::of);
-        // The live message list can be ahead of the report. Shift its bar left by the difference.
+        // The live message list can contain messages that are newer than the report, and so lie beyond the scale's end.
+        // Shift the list's bar left by the number of these messages.
         let bar = shown.get().map(|(first, last)| {
             let ahead = (last + 1).saturating_sub(scale.end);
             scale.bar("is-listed", first.saturating_sub(ahead), last + 1, "")

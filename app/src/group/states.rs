@@ -67,7 +67,7 @@ impl State {
             Some(run) if run.has_failed => Self::Waiting,
             Some(_) => Self::InFlight,
             None if nats::leaves_out(group, key) => Self::Filtered,
-            // The message is newer than the report.
+            // The message is newer than the report, so the report cannot tell its state.
             None if offset > topic.high_watermark => Self::Unknown,
             None if group.cancelled_through.is_some_and(|last| offset > last) => Self::Unknown,
             None if offset >= group.undelivered_from => Self::Undelivered,

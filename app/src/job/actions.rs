@@ -32,8 +32,8 @@ impl Form {
     }
 }
 
-/// Returns the message that reports a retry or a cancellation. The job's state may have changed since the page showed
-/// it.
+/// Returns the message that reports the result of a retry or a cancellation. If the job's state has changed since the
+/// page showed it, the action may have done nothing. That case is returned as an error.
 pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError> {
     let state = answer.state.map_or("gone", JobStatus::word);
     match (answer.count, answer.skipped) {

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// A job record keeps at most this many attempts.
+/// A job's details include at most this many attempts.
 const KEPT: usize = 11;
 
 /// Returns the class and the words for how an attempt has ended.

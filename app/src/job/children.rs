@@ -144,8 +144,8 @@ fn listing(job: Job) -> AnyView {
             .unwrap_or_default()
     });
     let list = rest::load::<ListedChildren>(Refresh::Never, move || choice.get().path(job));
-    // Reload the list only while children are open or the counts have changed. Ended children no longer change, so
-    // their results need no further reads.
+    // Reload the list only while some children have not ended, or after the counts have changed. A child that has ended
+    // no longer changes, so its result need not be read again.
     Effect::new(move |listed: Option<ChildCounts>| {
         let (is_due, now) = (live.seconds_shown().is_multiple_of(2), counts.get_untracked());
         let listed = listed.unwrap_or(now);

@@ -102,7 +102,8 @@ impl Draft {
             let body = json!({ "new_id": format!("copy-{print:016x}"), "text": text, "replaces": cancels });
             let copy: Enqueued = address.post("again", body).await?;
             if copy.duplicate {
-                // The refused id belongs to another job, so the next try needs a new id.
+                // The copy was refused as a duplicate of another job. Change the seed, so that the next try uses a new
+                // id.
                 self.seed.try_set_value(seed + 1);
                 let other = isolated(&copy.id);
                 return Err(ApiError::new(format!(

@@ -92,8 +92,8 @@ pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clo
     let most = job
         .max_deliveries
         .or(queue.map(|queue| queue.settings.max_deliveries));
-    // Show no attempt limit for the role `look` or for a done job. A job's own limit is stored in its message, which
-    // `look` cannot read, and which may be deleted once the job is done.
+    // Show no attempt limit if the job's own limit may be unknown. That limit is stored in the job's message. The role
+    // `look` (which gets an empty job id) cannot read the message, and the message of a done job may be deleted.
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most

@@ -1,5 +1,5 @@
 //! Loads a job. The job's outline (its state) and its texts (data, result and errors) are loaded separately, and merged
-//! into one record.
+//! into one `JobRecord`.
 
 use leptos::prelude::*;
 use serde::de::DeserializeOwned;
@@ -83,7 +83,8 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn load(mut asked: Address) -> Self {
         let (live, may_read) = (use_live(), may(UserRole::Publish));
-        // A user with the role `look` can open a colleague's link, but may not look up a job by its id.
+        // The role `look` may not look up a job by its id. Drop the id and use only the serial, so that a colleague's
+        // link still works for such a user.
         if !may_read && asked.serial.is_some() {
             asked.id.clear();
         }

@@ -28,8 +28,8 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
     remember(enabled);
     let live = use_live();
     let navigate = use_navigate();
-    // Turn off the router's path resolution. It would resolve `/` to the prefix without a final slash, which differs
-    // from the navigation's link.
+    // Turn off the router's path resolution. It would turn `/` into the prefix without a final slash, whereas the link
+    // in the navigation has that slash.
     let go = move |path| {
         let options = leptos_router::NavigateOptions {
             resolve: false,

@@ -10,7 +10,7 @@ use crate::markup::{Markup, markup};
 
 /// The y position of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;
-/// A step is left off the axis if it ends later than this multiple of the time that the publisher waited.
+/// A step is left off the axis if it ends too late: after more than this many times the publisher's waiting time.
 const MAX_STRETCH: i64 = 4;
 /// The least distance between two numbers on the same side of a lane, in percent.
 const NUMBER_GAP: f64 = 2.0;

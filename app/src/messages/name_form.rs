@@ -21,7 +21,8 @@ pub(super) fn name_form(
         event.prevent_default();
         let href = side.with(&[(parameter, Some(name.read().trim()))]).href();
         name.set(String::new());
-        // A link with a `rel` attribute reloads the page, so add a fragment that moves the focus to the message box.
+        // If the link needs a `rel` attribute, following it reloads the page and loses the focus. In that case, add a
+        // URL fragment that focuses the message box after the reload.
         let fragment = relation(&href).map(|_| format!("#say-{}", side.number));
         follow(&(href + &fragment.unwrap_or_default()));
         focus_soon(

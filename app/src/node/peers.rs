@@ -80,7 +80,7 @@ fn row(status: &NodeStatus, peer: &PeerStatus, is_deposed: bool) -> Markup {
     let cells: Markup = cells
         .map(|cell| markup!("<td class=\"num\">{}</td>", cell.unwrap_or_else(|| markup!("–"))))
         .collect();
-    // The Raft id keeps the rows of two members with one name apart.
+    // Two members can have the same name. Include the Raft id in the markup, so that their rows still differ.
     markup!("<td title=\"Raft id {}\">{}</td>{cells}<td class=\"{class}\">{contact}</td>",
         peer.raft_id.to_string(), peer.id; cells, class, contact)
 }

@@ -16,7 +16,8 @@ use crate::{
     ui::headline::{Headline, coloured, plain},
 };
 
-/// A network is slow if every round trip takes this long, and [`SLOW_FACTOR`] times as long as between other nodes.
+/// A node's network counts as slow if each of the node's round trips takes at least this long, and also [`SLOW_FACTOR`]
+/// times as long as the round trips between other nodes.
 const SLOW_ROUND_TRIP_MS: f64 = 20.0;
 const SLOW_FACTOR: f64 = 5.0;
 

@@ -30,7 +30,7 @@ pub(super) fn start(
     problem: RwSignal<String>,
 ) -> (Memo<bool>, AnyView) {
     let file = chosen_file(picker, problem);
-    // Each recording gets a new key, and with it new components.
+    // Each opened recording gets a new key, so that its components are created from scratch.
     let (opened, keys, count) = (
         StoredValue::new(None),
         RwSignal::new(Vec::new()),

@@ -18,7 +18,8 @@ use crate::{
 };
 
 const LISTED_INSIDE: usize = 50;
-/// A match of at least this many bytes in a generated id is not a coincidence.
+/// A match inside a generated id counts as a real match if it is at least this many bytes long. A shorter one is
+/// probably a coincidence.
 const TELLING_ID_BYTES: usize = 8;
 
 /// Merges `step` into `all`. The result has the statistics of `step` and the jobs of both. A job that has moved during the
@@ -62,8 +63,10 @@ fn is_generated(id: &str) -> bool {
     )
 }
 
-/// Returns whether the text was found only inside a longer number or a generated id. Among a million jobs, hundreds of such
-/// matches would hide the real match for a text like `4711`. The node reports a match in the id only if no other field
+/// Returns whether the match is probably a coincidence: the text was found only inside a longer number or a generated
+/// id. For example, among a million jobs, `4711` occurs in hundreds of longer numbers, which would hide the real match.
+///
+/// Checking the reported match is enough for ids, because the node reports a match in the id only if no other field
 /// matches equally well.
 fn is_inside(found: &FoundJob) -> bool {
     found.matched.as_ref().is_some_and(|hit| {
@@ -159,8 +162,8 @@ pub(super) fn absence(sought: &str, found: Option<&JobSearch>, may_read: bool) -
     }
 }
 
-/// Suggests other texts while there is no plain match: the single words, numbers first, and the form
-/// in which many JSON encoders store letters like `ü`.
+/// Suggests other search texts while there is no plain match. The suggestions are the individual words of `sought`,
+/// numbers first, and `sought` with non-ASCII letters escaped as many JSON encoders store them (`ü` as `\u00fc`).
 pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),

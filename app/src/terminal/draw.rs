@@ -61,7 +61,8 @@ fn draw(screen: Screen) {
     } else {
         remove(&blocks, frame.remove);
         append(&blocks, &frame.append);
-        // Updates the counts, and requests a frame for the lines that still wait.
+        // Notify the subscribers of `lines`. That updates the line counts, and requests another animation frame if
+        // lines are still waiting to be drawn.
         screen.lines.notify();
     }
     scroll_to_end(screen);

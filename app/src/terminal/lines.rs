@@ -59,8 +59,9 @@ impl Lines {
         self.drop_oldest(self.kept.len().saturating_sub(self.length));
     }
 
-    /// Takes the last `length` lines of the log from a new connection. If they continue the known lines, appends only
-    /// the new ones. Otherwise replaces all lines, so that no line is repeated or missing in between.
+    /// Merges `tail`, the last `length` lines of the log that a new connection has sent. If `tail` contains the newest
+    /// known lines, appends only the lines after them. Otherwise replaces all lines, because appending could repeat
+    /// lines or leave a gap.
     pub fn resume(&mut self, mut tail: Vec<String>, length: usize) {
         let known = (0..=tail.len()).rfind(|end| tail[..*end].ends_with(&self.anchor));
         if let Some(known) = known.filter(|_| !self.anchor.is_empty() && length <= self.length) {

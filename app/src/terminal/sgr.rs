@@ -300,7 +300,8 @@ fn with_marks(mut text: &str, marks: &[bool]) -> Markup {
     html
 }
 
-/// Returns the form in which a search compares texts. It has the same byte positions as `text`.
+/// Converts `text` to ASCII lower case, the form in which a search compares texts. The result has the same byte
+/// positions as `text`.
 pub fn folded(text: &str) -> String {
     text.to_ascii_lowercase()
 }

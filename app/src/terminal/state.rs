@@ -17,7 +17,7 @@ pub(super) struct Screen {
     pub notice: RwSignal<String>,
     /// Whether the user has paused this terminal. New lines then wait in `lines`.
     pub paused: RwSignal<bool>,
-    /// Whether the user has changed the lines, so that they are drawn even during a pause.
+    /// Set when a user's action has changed the lines. Such a change is drawn even while the terminal is paused.
     pub must_draw: StoredValue<bool>,
     pub copied: RwSignal<bool>,
     /// The element that contains the lines. Only the module `draw` changes its content.

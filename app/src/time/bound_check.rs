@@ -128,7 +128,8 @@ impl BoundChecks {
 fn take(samples: &mut VecDeque<Sample>, sample: Sample) {
     match samples.back() {
         Some(last) if last.answer == sample.answer => return,
-        // The number of answers has fallen, so the node has restarted its measurements. Drop the old estimates.
+        // The count of answered probes has gone down, which means that the node has restarted its measurements. Drop
+        // the old estimates.
         Some(last) if last.answer > sample.answer => samples.clear(),
         _ => {}
     }

@@ -231,7 +231,8 @@ fn clock_of(node: &NodeView, reference: Option<&ReferenceView<'_>>) -> Clock {
         falsetickers.find(|falseticker| falseticker.id == node.id)
     });
     let base_ms = reference.and_then(|reference| reference.base_ms);
-    // Without cluster time, the nodes' own offsets have no common reference clock, so they are not used.
+    // Use the offset that a node reports for itself only if there is a cluster time. Without one, the nodes' own
+    // offsets are not relative to the same clock and cannot be compared.
     let own_estimate = live
         .filter(|own| own.state == ClockState::Synchronised && base_ms.is_some())
         .and_then(|own| OffsetEstimate::of(own.offset_ms, own.error_bound_ms));

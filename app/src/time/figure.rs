@@ -126,8 +126,8 @@ fn note(node: &NodeView, clock: &Clock, clocks: &Clocks, now_ms: i64) -> String 
 
 /// Returns the line that shows how many bars overlap at each offset, as an SVG path, and the text beside the line.
 ///
-/// If no majority of the bars overlaps, the bars are widened by the nodes' tolerance. Returns `None` if that does not
-/// help, or if there is only one clock.
+/// If there is no offset at which a majority of the bars overlap, tries again with each bar widened by the nodes'
+/// tolerance. Returns `None` if there is still no such offset, or if there is only one clock.
 pub(super) fn step_line(clocks: &Clocks, scale: Scale) -> Option<(String, String)> {
     let all = clocks.clocks.len();
     let line = |widen_ms: f64| {

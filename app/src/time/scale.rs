@@ -8,7 +8,7 @@ use wiber_api::words::NBSP;
 const MAX_WIDENING: f64 = 4.0;
 /// The outermost tick never stands for a smaller offset than this, in milliseconds.
 const MIN_REACH_MS: f64 = 0.001;
-/// The outermost tick is at least this many times the largest offset that must fit, so that the bars end before it.
+/// The largest offset that must fit is multiplied by this factor, so that the bars end before the outermost tick.
 const MARGIN: f64 = 1.15;
 /// The scale becomes narrower only when less than this fraction of it is needed, so that it does not change too often.
 const MIN_USED: f64 = 0.3;
@@ -78,8 +78,8 @@ impl Scale {
         };
         [-1.0, -0.5, 0.0, 0.5, 1.0].map(|part| {
             let ms = part * self.reach_ms;
-            // The outermost tick is at 1, 2 or 5 times a power of ten, and the next one at half of that. So one decimal
-            // is enough.
+            // One decimal is enough for a label. The outermost tick is at 1, 2 or 5 times a power of ten, so the tick
+            // halfway to it is at 0.5, 1 or 2.5 times that power.
             let size = ms.abs() * scale;
             let size = if (size - size.round()).abs() > 0.01 {
                 format!("{size:.1}")
@@ -96,8 +96,10 @@ impl Scale {
     }
 }
 
-/// Returns the offset that the scale must reach, in milliseconds. Clocks that are far off are ignored. If no clock
-/// agrees with the majority, the smallest offset above zero decides which clocks are far off.
+/// Returns the offset that the scale must reach, in milliseconds.
+///
+/// The baseline is the largest offset among the clocks that agree with the majority. If no clock agrees, it is the
+/// smallest offset above zero. A clock whose offset exceeds `MAX_WIDENING` times the baseline is ignored.
 fn needed_ms(extents: &[Extent]) -> f64 {
     let largest = |agreeing: bool| {
         extents

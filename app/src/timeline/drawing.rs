@@ -31,7 +31,7 @@ use super::{
 
 /// The margin to the left of the first event, in pixels.
 const LEFT_PX: i64 = 14;
-/// A narrower diagram is drawn twice as dense, so that a phone shows whole messages.
+/// A diagram narrower than this many pixels is drawn twice as dense, so that whole messages fit on a phone's screen.
 const NARROW_PX: i64 = 480;
 
 /// The space that is available for the diagram.

@@ -39,7 +39,8 @@ pub fn svg(figure: &Figure, axis: Axis, style_of: &dyn Fn(&str) -> String) -> St
     }
     items.extend(scene(figure));
     let mut body = elements(&items).as_str().to_owned();
-    // Image editors understand `style` attributes more reliably than stylesheets.
+    // Write each class's styles into `style` attributes, because image editors support those more reliably than
+    // stylesheets.
     for class in items.iter().map(|item| item.class.as_str()).chain([NUMBER_CLASS]) {
         let attribute = format!(r#"class="{class}""#);
         if body.contains(&attribute) {

@@ -133,8 +133,11 @@ fn has_any(sorted: &[u64], [first, last]: [u64; 2]) -> bool {
         .is_some_and(|number| *number <= last)
 }
 
-/// Returns the publishes and deliveries of `topic`, plus the events and RPCs of the log entries that contain its records. An
-/// answer to a publisher identifies its records only by Lamport time, so their log entry is taken from another event.
+/// Returns the publishes and deliveries of `topic`, plus the events and RPCs of the log entries that contain its
+/// records.
+///
+/// An answer to a publisher has the Lamport times of its records, but no log index. The index is taken from another
+/// event that covers the same Lamport times.
 fn of_topic<'a>(events: &[&'a TraceEvent], topic: &str) -> Vec<&'a TraceEvent> {
     let all = || events.iter().copied();
     let is_named = |event: &TraceEvent| event.topic.as_deref() == Some(topic);

@@ -121,7 +121,8 @@ pub fn stretches(
     fill_unknown(&mut changes, lane.role);
     let mut stretches: Vec<LaneSection> = Vec::new();
     for (place, (from, state)) in changes.iter().enumerate() {
-        // If the node's clock went back, the next section may begin before this one. This section is then left out.
+        // If the node's clock went back, the next section may begin before this one. This section then gets zero width
+        // and is left out.
         let to = changes.get(place + 1).map_or(right, |next| next.0).max(*from);
         match stretches.last_mut() {
             Some(before) if before.state == *state => before.to = to,
@@ -136,7 +137,7 @@ pub fn stretches(
     stretches
 }
 
-/// Gives `role` to the last section, if no event has named its role.
+/// If the role in the last section is unknown, sets it to `role`.
 fn fill_unknown(changes: &mut [(i64, LaneState)], role: Option<Role>) {
     if let (Some((_, state @ LaneState::Unknown)), Some(role)) = (changes.last_mut(), role) {
         *state = LaneState::Running(role);

@@ -24,8 +24,8 @@ impl fmt::Display for Point {
 /// Returns the SVG path of a circle.
 pub(super) fn circle(x: f64, y: f64, radius: f64) -> String {
     let (left, right) = (Point(x - radius, y).to_string(), Point(x + radius, y));
-    // The radius of 1 is deliberate: SVG enlarges a radius that is too small until the arc is a half circle (SVG 2,
-    // section 9.5.1).
+    // The arcs can use radius 1 whatever the circle's size. If a radius is too small to connect an arc's ends, SVG
+    // enlarges it until the arc is a half circle (SVG 2, section 9.5.1).
     format!("M{left}A1 1 0 0 0 {right}A1 1 0 0 0 {left}")
 }
 

@@ -13,8 +13,8 @@ use super::{filter::Filter, trace::EventId};
 const STEADY_MS: f64 = 500.0;
 /// The number of additional drawings that need not wait after a quiet period.
 const BURST: f64 = 6.0;
-/// This long after the last event, in microseconds, the diagram is drawn once more. It then shows lost messages and the
-/// band of heartbeats.
+/// The diagram is redrawn once more this many microseconds after the last visible event. By then, unanswered messages
+/// count as lost and the band of heartbeats is due, so that drawing shows both.
 const SETTLED_US: i64 = 1_100_000;
 
 /// A rate limit by the generic cell rate algorithm.
@@ -33,8 +33,8 @@ impl RateLimit {
     }
 }
 
-/// Returns a value that changes whenever new events require a redraw. A run of hidden heartbeats changes the value only
-/// once.
+/// Returns a value that changes whenever new events require a redraw. Hidden events, such as heartbeats, change the
+/// value only once: when they have gone on for `SETTLED_US` after the last visible event.
 pub fn news(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId, bool)> {
     let last = arrived.iter().rfind(|event| filter.allows(event))?;
     let is_settled = arrived.back()?.corrected_us - last.corrected_us > SETTLED_US;

@@ -89,8 +89,8 @@ pub fn without_own_records<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent>
         }
         let Some(rpc) = &event.rpc else { continue };
         let is_left_out = match (event.kind, rpc.kind, rpc.leg) {
-            // An append without entries only announces the newest commit, so leave it out if that commit contains only
-            // read markers.
+            // Leave out an append that carries only read markers. An append without entries only announces the newest
+            // commit, so leave it out too if that commit contains only read markers.
             (EventKind::Send, RpcKind::Append, Leg::Request) => {
                 is_own(event) || (event.log_index.is_none() && is_commit_own)
             }

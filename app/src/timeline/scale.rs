@@ -148,8 +148,8 @@ impl Scale {
         let band = |px: i64| (px * self.zoom.min(100) / 100, Some(Gap::Period { us }));
         match self.axis {
             Axis::Lamport if span >= JUMP_TICKS => (JUMP_PX, Some(Gap::Jump { ticks: span })),
-            // Draw no band between neighbouring Lamport times, even though concurrent events can be far apart in clock
-            // time.
+            // Two events with equal or consecutive Lamport times get no band between them, even if they are concurrent
+            // and far apart in clock time.
             Axis::Lamport if span <= 1 => (span * STEP_PX * self.zoom / 100, None),
             Axis::Raw if span > FOLD_AFTER_US && passed_us < span / 2 => {
                 (JUMP_PX, Some(Gap::Clocks { us: span - passed_us }))

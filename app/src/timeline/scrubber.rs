@@ -40,8 +40,9 @@ pub fn scrubber(state: State) -> AnyView {
         )
     });
     let marks = move || {
-        // Read `start_ms` before the memo `won`, which depends on it. Otherwise Leptos checks `won` first, and misses
-        // the change of `start_ms` if `won` keeps its value.
+        // Read `start_ms` before the memo `won`, which also depends on `start_ms`. In the other order, Leptos would
+        // check `won` first. If `won` kept its value, Leptos would then miss the change of `start_ms` and not redraw
+        // the marks.
         let start_ms = start_ms.get();
         let left = |at_ms: i64| percent((real(at_ms - start_ms) * 100.0 / real(HISTORY_MS)).min(100.0));
         let marks = won

@@ -174,7 +174,7 @@ impl State {
         }
     }
 
-    /// Pins the address to the currently drawn events and the selected event.
+    /// Pauses the timeline at what it shows now: stores the drawn moment and the selected event in the address.
     fn hold(self) {
         let (mut address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
         let (live, was_live) = (self.live(), address.at.is_none());
@@ -184,7 +184,8 @@ impl State {
         });
         address.selected = figure.selected.as_ref().map(EventId::of);
         if was_live && let Some(last) = figure.spots.last() {
-            // Leave out visible events that arrived after the last drawing. Under load, the trace has grown since then.
+            // Save only what the user has seen. Under load, more events have arrived since the last drawing, so leave
+            // out those that would be visible.
             let is_seen = |event: &&TraceEvent| {
                 event.corrected_us <= last.event.corrected_us || !address.filter.allows(event)
             };

@@ -219,7 +219,8 @@ fn lanes(events: &[&TraceEvent]) -> (Neighbours, Neighbours) {
     }
     let (mut before, mut after) = (vec![None; events.len()], vec![None; events.len()]);
     for lane in lanes.values_mut() {
-        // Sort by Lamport time before `seq`, because the numbers `seq` can be in the wrong order.
+        // Order a run's events by Lamport time, and use `seq` only to break ties, because `seq` numbers can be out of
+        // order.
         sort_by_key(lane, |place| {
             let event = events[*place];
             (event.epoch, event.lamport, event.seq)

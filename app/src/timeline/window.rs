@@ -50,7 +50,9 @@ pub fn live(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let early = between(&events, (complete_us + 1, newest_us))
         .iter()
         .filter(|event| !is_beat(event) && !is_read(event));
-    // Drop events that are dated far after the newest arrival. They come from a wrong clock that was not corrected yet.
+    // If too many events are ahead of the slowest node, stop at the time up to which all nodes have reported. Otherwise
+    // drop only the events that are dated far after the newest arrival. Those come from a wrong clock that was not
+    // corrected yet.
     let end_us = if early.count() > EARLY_EVENTS {
         complete_us
     } else {
@@ -73,8 +75,9 @@ pub fn axis_key(axis: Axis, event: &TraceEvent) -> (i64, i64) {
 
 /// Returns the longest range of `events` around `middle_us` that is at most `width` pixels wide.
 pub fn fit(events: &[&TraceEvent], middle_us: Option<i64>, scale: Scale, width: i64) -> Range<usize> {
-    // Use the range at the end of the trace unless the moment lies before its middle. A search from the middle could
-    // give a different range when the user pauses, because a range with fewer events can be wider than one with more.
+    // If the moment is at or after the middle of the newest range, return that range. This keeps the picture unchanged
+    // when the user pauses. Searching outwards from the moment could give a different range, because the width does not
+    // always grow with the number of events.
     let newest = fit_around(events, events.len(), scale, width);
     match (middle_us, events.get(newest.start + newest.len() / 2)) {
         (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(
@@ -132,7 +135,8 @@ pub fn selected<'a>(
         .min_by_key(rank)
 }
 
-/// Counts the gaps in the numbers of each process's events. An RPC that sampling left out counts as one event.
+/// Returns how many events are missing, by counting the gaps in each process's sequence numbers. An RPC that sampling
+/// left out counts as one event.
 pub fn missing(events: &[&TraceEvent]) -> u64 {
     let mut runs: Vec<(&TraceEvent, u64, u64)> = Vec::new();
     for &event in events {

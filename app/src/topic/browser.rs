@@ -12,8 +12,8 @@ mod platform {
 
     use crate::topic::files::{File, MAX_FILES, check_size};
 
-    /// Returns a producer id of 16 random hexadecimal digits. Followed by `-` and a number, it forms a message id that
-    /// the cluster never stores twice.
+    /// Returns a producer id of 16 random hexadecimal digits. It is used in message ids of the form
+    /// `<producer>-<number>`. The cluster never stores two messages with the same such id.
     pub(crate) fn new_producer() -> String {
         let random = || js_sys::Math::random().to_bits();
         format!("{:016x}", random() ^ random().rotate_left(32))

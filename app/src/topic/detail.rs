@@ -58,8 +58,8 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
         }
         Err(reason) => note("topic-nothing", reason.into()),
     };
-    // At the first or last message, the link points to the current message instead of disappearing, so that it keeps the
-    // focus.
+    // The first message has no previous one, and the last has no next one. The link then points to the current message
+    // instead of disappearing, so that it keeps the focus.
     let to = move |other: Option<u64>| topic.href_selecting(other.or(Some(offset.get())));
     let section = NodeRef::<Section>::new();
     // Scroll the message into view if it is below the list, as on a narrow screen.
@@ -98,8 +98,7 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
             offset.get()
         ))
     });
-    // Collect the values that suggest the record has appeared or disappeared. When they change, the record is loaded
-    // again.
+    // These values change when the record may have been stored or deleted. Any change reloads the record.
     let signs = memo(move || {
         let (window, offset) = (feed.window.read(), offset.get());
         let is_in_range = window.stored.contains(&offset);
@@ -121,7 +120,8 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
         offset
     });
     memo(move || {
-        // The previous message stays until the answer for the new offset arrives.
+        // Do not track `offset` here, so that the previous message stays on the page until the answer for the new
+        // offset arrives.
         let offset = offset.get_untracked();
         match (&*page.value.read(), page.error.get()) {
             (_, Some(error)) if error.status == Some(410) => Err(DELETED.to_owned()),

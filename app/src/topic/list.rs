@@ -188,7 +188,8 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
         Line::Message(row) => (row.offset, row.at_us.cast_unsigned(), search.get_untracked()),
         Line::Deleted(offsets) => (offsets.start, offsets.end, String::new()),
     };
-    // Once wasm runs, take the lines out of the tab order. The arrow keys then replace hundreds of tab stops.
+    // Once wasm runs, take the lines out of the tab order. The user then moves between lines with the arrow keys, and
+    // does not have to tab through hundreds of them.
     let tab_index = RwSignal::new("0".to_owned());
     Effect::new(move |_| tab_index.set("-1".to_owned()));
     let draw = move |line| match line {

@@ -56,8 +56,9 @@ impl Place {
         let mut place = Self::default();
         for (name, value) in serde_urlencoded::from_str::<Vec<(String, String)>>(query).unwrap_or_default() {
             match (name.as_str(), value.parse().ok()) {
-                // The form sends `go` when there is no wasm. Rounding the time to whole minutes gives the same `Place` in
-                // every rendering.
+                // Without wasm, the form sends the field *go to* as the parameter `go`. It may hold a relative time
+                // such as `10m ago`. Round `now_ms` down to a whole minute, so that repeated renderings of the page
+                // compute the same `Place`.
                 ("go", _) => return Self::typed(&value, now_ms - now_ms % 60_000, Zone(0)),
                 ("from", Some(offset)) => place.start = Start::From(offset),
                 ("before", Some(offset)) => place.start = Start::Before(offset),

@@ -25,7 +25,8 @@ impl Progress {
         let live = use_live();
         let seen = memo(move || seen(live, conversation));
         let results = RwSignal::new([const { None }; Scene::ALL.len()]);
-        // A finished scene stays finished while it is open. Opening it again starts it over.
+        // A finished scene keeps its `Done` state until another scene is opened. If the user returns to the scene
+        // later, it starts over.
         let state = Memo::new(move |before: Option<&(Scene, Option<String>, AwaitedEvent)>| {
             let scene = scene.get();
             let victim = match before.filter(|before| before.0 == scene) {

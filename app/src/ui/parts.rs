@@ -25,8 +25,9 @@ pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) 
     view! { <a class=class href=href rel=move || relation(&href.read()) hidden=move || text.read().is_empty()>{move || isolated(&text.read())}</a> }.into_any()
 }
 
-/// Returns the `rel` attribute for a link: `external` if the link has an encoded `%` or backslash, so that it bypasses
-/// the router. The router would put a wrong URL into the history.
+/// Returns the `rel` attribute for a link: `external` if the link has an encoded `%` or backslash, and `None`
+/// otherwise. The router would put a wrong URL into the history for such a link, and `external` makes the link bypass
+/// the router.
 pub(crate) fn relation(href: &str) -> Option<&'static str> {
     (href.contains("%25") || href.contains("%5C")).then_some("external")
 }

@@ -47,7 +47,8 @@ def resets(m: Moves) -> None:
         m.script.ack(-m.random.randint(1, 3), m.random.choice(["+ACK", "-NAK", "+TERM"]))
 
     start(m, retention=m.random.choice(["limits", "limits", "workqueue", "interest"]))
-    # No pull may wait, because its deliveries would race with the figures in the answer to a reset.
+    # Do not limit pending acknowledgements, so that no pull waits. A waiting pull would get deliveries after a reset,
+    # racing with the figures in the reset's answer.
     m.create_consumer(max_ack_pending=-1)
     m.mix(18, {reset: 3, m.pull: 4, m.publish: 3, ack: 3})
 

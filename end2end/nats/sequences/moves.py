@@ -100,7 +100,8 @@ class Moves:
     def change_filter(self) -> None:
         name = self.consumer_name()
         config = self.consumers.get(name, {"durable_name": name})
-        # A filter always remains: nats-server 2.15.1 overlooks new messages after an update removes all filters.
+        # Always keep at least one filter, because nats-server 2.15.1 overlooks new messages after an update removes all
+        # filters.
         filters = self.some({"filter_subject": values.FILTERS, "filter_subjects": [["@@.a", "@@.c.*"]]}, 1, 1)
         self.consumers[name] = {key: value for key, value in config.items() if not key.startswith("filter")} | filters
         self.send_consumer(name, "update")

@@ -8,8 +8,8 @@ from differences import Difference
 from play import Player, Ports, Result
 from script import Script
 
-# A difference counts only if it appears at each of these slowdown factors. Repeated factors rule out races within
-# nats-server.
+# A difference counts only if it appears in a replay at each of these slowdown factors. Some factors are repeated, so
+# that a difference caused by a race within nats-server is unlikely to appear every time.
 REPLAY_SLOWNESS = (1, 2, 2, 2, 4, 8)
 
 

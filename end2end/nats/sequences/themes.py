@@ -6,7 +6,8 @@ import values
 from moves import Moves
 from script import HOUR_NS, Fields, Line, Wait, ticks
 
-# Timers last whole ticks. With at most two such waits in a sequence, no call is close to the expiry of a timer.
+# Timers last whole ticks. A sequence has at most two of these waits, so calls happen at 0, 1.25 or 2.5 ticks and never
+# close to the expiry of a timer.
 WAIT = Wait(1.25)
 
 
@@ -132,7 +133,7 @@ def timeouts(m: Moves) -> None:
     answers = ["+ACK", "+WPI", "-NAK", f"-NAK {ticks(1, 'text')}", f'-NAK {{"delay":"{ticks(1)}"}}']
     for _ in range(2):
         m.pull()
-        # Only the newest delivery is answered. nats-server reorders timeouts that are a few milliseconds apart.
+        # Answer only the newest delivery, because nats-server reorders timeouts that are a few milliseconds apart.
         m.script.ack(-1, m.random.choice(answers))
         m.script.calls.append(WAIT)
     m.pull()
@@ -140,7 +141,8 @@ def timeouts(m: Moves) -> None:
 
 def expiry(m: Moves) -> None:
     start(m, **m.some({"max_age": [ticks(1), ticks(2)], "duplicate_window": [ticks(1)]}, 1))
-    # No pull may wait for a free place, because its deliveries would race with the expiry of the next message.
+    # Do not limit pending acknowledgements, so that no pull waits for a free slot. The deliveries to such a pull would
+    # race with the expiry of the next message.
     m.create_consumer(max_ack_pending=-1, **m.some({"inactive_threshold": [ticks(0.5)]}, 0, 1))
     for _ in range(2):
         m.publish({"Nats-Msg-Id": "m1"})

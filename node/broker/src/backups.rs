@@ -86,8 +86,11 @@ impl Backups {
         *self.running.borrow() > 0
     }
 
-    /// Returns whether the log up to the index `cut` must be kept, because a continuous backup is still copying it.
-    /// `began` is when the deletion began to wait. Returns false if an entry that the backup needs is already deleted.
+    /// Returns whether deleting the log up to the index `cut` must wait, because a continuous backup is still copying
+    /// that part.
+    ///
+    /// Returns false if the deletion has waited for `FOLLOWER_PATIENCE` since `began`. Also returns false if an entry
+    /// that the backup needs is already deleted, because waiting would no longer help.
     pub(crate) fn is_followed(&self, log: &Log, cut: u64, began: Instant) -> bool {
         let deleted = log.purged().map_or(0, |(_, index)| index);
         let needs =
@@ -115,7 +118,8 @@ impl Backups {
             times.file_us = times.file_us.or(saved.file_us);
         });
         let (mut changes, mut next) = (self.times.subscribe(), Instant::now());
-        // Save every change at once, except the steady progress of a continuous backup.
+        // A change is saved at once if it concerns the backup file, or whether the continuous backup is missing. The
+        // steady progress of a continuous backup is saved less often.
         let is_urgent = |times: &Times, saved: &Times| {
             let is_missing = |of: &Times| of.continuous_us.map(|us| Some(us) == Times::MISSING);
             times.file_us != saved.file_us || is_missing(times) != is_missing(saved)

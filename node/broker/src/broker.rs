@@ -126,8 +126,9 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
-        // If saving the Lamport clock is overdue, refuse at once instead of waiting until the node is marked as out of
-        // service. Otherwise a record could get a Lamport time that is too low.
+        // While the Lamport clock's write to disk hangs, the clock repeats its last value, so a new record could get a
+        // Lamport time that is too low. Refuse at once in that case, without waiting until the node is marked as out of
+        // service.
         let late = || {
             self.local
                 .lamport

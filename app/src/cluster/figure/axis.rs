@@ -15,8 +15,8 @@ pub const WINDOW: i64 = 60;
 const ZOOMED_WINDOW: i64 = 12;
 /// The window of the log figure moves in steps of this number of entries. The scale has one tick for each step.
 pub const STEP: i64 = 10;
-/// The scale ignores a log that ends more than this many entries after the leader's log. Without a leader, the longest log
-/// of a live node is the reference.
+/// The scale ignores a log that is more than this many entries longer than the leader's log. Without a leader, logs are
+/// compared with the longest log of a live node.
 const MAX_DEAD_LEAD: u64 = 20;
 
 /// A bar of full height stands for at least this many records, so that a single record looks small.
@@ -68,7 +68,7 @@ pub struct Axis {
 
 impl Axis {
     /// Returns the scale for the logs of the nodes that take part in the cluster, or `None` while none of them has a
-    /// log. The log of a node that is not a member can be much longer.
+    /// log. Other nodes are ignored, because the log of a non-member can be much longer and would stretch the scale.
     pub fn of(nodes: &[NodeView]) -> Option<Self> {
         let logs = || with_log(nodes);
         let live_last = logs()

@@ -106,9 +106,10 @@ pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) 
     marks
 }
 
-/// Returns the marks above a leader's bars: a line at each follower's match index. Only one line gets a label, so that
-/// a leader's row is as high as a follower's. With two lines, that label names both. Empty if the node is not the
-/// leader.
+/// Returns the marks above a leader's bars: a line at each follower's match index. Empty if the node is not the leader.
+///
+/// Only one line gets a label, so that a leader's row is no taller than a follower's. If there are exactly two lines,
+/// this label describes both.
 fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
     if status.role != Role::Leader {
         return Vec::new();
@@ -135,7 +136,8 @@ fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
         })
         .collect();
     place_labels(marks.iter_mut());
-    // Sort by row to find the label to keep: the label in the row nearest to the bars crosses no other line.
+    // Keep only the label in the row nearest to the bars, because that label crosses no other mark's line. Sorting by
+    // row puts it first.
     sort_by_key(&mut marks, |mark| mark.row);
     if let Some((first, others)) = marks.split_first_mut() {
         if let [other] = others {

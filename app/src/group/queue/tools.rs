@@ -36,7 +36,8 @@ fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
         let count = board.counts.read().of(state);
         (count > 0).then(|| actions::all_of(count, state.word()))?
     };
-    // Select through the group, because the group also knows the dead jobs whose job records were deleted.
+    // To act on all dead jobs, select them through the group instead of the queue. The group still knows a dead job
+    // after the job's details were deleted.
     let chosen = if state == JobStatus::Dead && !address.is_filtered() {
         Chosen::Matching(Filter {
             state: JobState::Dead,

@@ -36,7 +36,7 @@ pub(in crate::job) struct Row {
     pub colour: &'static str,
     pub times: Range<i64>,
     pub is_open: bool,
-    /// The index of the step in the job record, if the step can have a value.
+    /// The index of the step in the job's list of steps, if the step can have a value.
     pub value: Option<usize>,
 }
 
@@ -117,8 +117,8 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     let first_ms = job.attempts.first().map(|first| first.started_ms);
     let before = match job.offset.map(serial_at) {
         None => "delayed",
-        // If the job's serial differs from this one, the job was delayed: it keeps the serial that it got while
-        // delayed.
+        // A job's serial normally follows from its offset. A delayed job gets its serial before it has an offset and
+        // keeps it, so a mismatch shows that the job was delayed.
         serial if serial != job.serial => "delayed, then in the queue",
         _ => "in the queue",
     };
@@ -169,8 +169,9 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     if let Some(row) = rows.get(skipped.clone()).and_then(skipped_row) {
         rows.splice(skipped, [row]);
     }
-    // Sort steps by their end. A step's start is computed from its end, so a step can appear to start just before its
-    // attempt or the previous step.
+    // Sort steps by their end time, and other rows by their start time. A step's start is only computed from its end.
+    // It can fall just before the start of the step's attempt or of the previous step, which would give the wrong
+    // order.
     rows.sort_by_key(|row| {
         if row.kind == Kind::Step {
             row.times.end

@@ -149,8 +149,8 @@ fn marks(recording: &Recording, start_ms: i64, end_ms: i64) -> Markup {
     stretches.chain(events).collect()
 }
 
-/// Describes the gaps in the recording. A recording with marks always gets a sentence, so that the height of the controls
-/// does not change.
+/// Describes the gaps in the recording. If the recording has any gap, a sentence is shown even while the position is
+/// outside all gaps. That keeps the height of the controls constant.
 fn lacks(playback: Playback) -> Markup {
     let (recording, at_ms) = (playback.tape.recording(), playback.at_ms.get());
     let (shortened, within): (Vec<_>, Vec<_>) = recording

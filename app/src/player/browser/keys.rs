@@ -36,7 +36,8 @@ fn move_of(event: &KeyboardEvent) -> Option<Move> {
     })
 }
 
-/// Wraps `content`, and takes the focus, because the link that led here is gone.
+/// Wraps `content` in an element that handles the player's keys. The element takes the focus, because the link that
+/// opened the recording had the focus and has left the page.
 pub(super) fn with_keys(
     tape: Tape,
     class: &'static str,

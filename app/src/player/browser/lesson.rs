@@ -49,8 +49,8 @@ pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
     tape.show(caption.read().frame);
     Effect::new(move |_| {
         let frame = caption.get().frame;
-        // Show the frame only if no tab is selected. This effect may run once more after a tab has taken control of the
-        // recording.
+        // Show the lesson's frame only if no tab is selected. A selected tab controls the recording, but this effect
+        // may run once more after the switch and must not move the recording then.
         if query.read_untracked().get_str("view").is_none() {
             tape.show(frame);
         }

@@ -54,8 +54,8 @@ impl Playback {
             memo(move || ["at", "event"].map(|name| query.read().get_str(name)?.parse::<i64>().ok()));
         let wanted = move || match in_url.get() {
             [_, Some(event_ms)] => Some(tape.recording().frame_at(event_ms.saturating_add(LATE_MS))),
-            // Ignore a time that equals the time of the shown frame. Several frames may share a millisecond, so seeking
-            // to that time could move the player.
+            // If the URL's time is the time of the shown frame, do not seek. Several frames may share a millisecond, so
+            // seeking to that time could jump to another of them.
             [at_ms, None] => at_ms
                 .filter(|at_ms| *at_ms != tape.time_ms(tape.frame.get_untracked()))
                 .map(|at_ms| tape.recording().frame_at(at_ms)),
@@ -115,7 +115,8 @@ impl Playback {
         self.is_playing.set(wanted == Move::PlayOrPause && !was_playing);
     }
 
-    /// Plays until the last frame. Skips frames to keep up only when playing at real-time speed.
+    /// Plays until the last frame. At real-time speed, frames are skipped if that is needed to keep up. In slow motion,
+    /// every frame is shown.
     async fn play(self) {
         let (tape, recording) = (self.tape, self.tape.recording());
         let (mut before_ms, mut owed_ms) = (browser_ms(), 0);

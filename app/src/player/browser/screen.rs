@@ -62,7 +62,7 @@ fn by_frames(tape: Tape, picker: NodeRef<Input>) -> AnyView {
         named.unwrap_or(&TABS[0]).0
     });
     let playback = Playback::new(tape, tab);
-    // An election has its own steps and controls.
+    // The elections tab has its own steps and controls, so the player ignores moves while that tab is open.
     let is_election = derived(move || tab.get() == "elections");
     let go = Callback::new(move |wanted| {
         if !is_election.get_untracked() {
@@ -147,7 +147,8 @@ fn actions(
     is_saving: RwSignal<bool>,
 ) -> AnyView {
     let is_rewind = use_location().pathname.read().trim_end_matches('/') == prefixed("/rewind");
-    // A saved section of a lesson would lose its narration, and could be mistaken for a recording of a real cluster.
+    // A section of a lesson cannot be saved. The saved file would have no narration, and could be mistaken for a
+    // recording of a real cluster.
     let is_lesson = tape.recording().about().lesson.is_some();
     let (way_out, href): (_, Signal<String>) = if is_lesson {
         ("Back to the lesson", derived(move || step_link(tape)))

@@ -26,7 +26,8 @@ pub(super) fn keep_painted(state: State, canvas: HtmlCanvasElement) {
         pens.write_value().clear();
         restyled.notify();
     };
-    // The stylesheet gives the frame a colour transition, so that a change of the theme causes an event.
+    // Detect a change of the theme through `transitionend`. The stylesheet gives the frame a colour transition, so this
+    // event fires whenever the theme changes.
     if let Some(frame) = canvas.parent_element() {
         on(&frame, "transitionend", restyle);
     }
@@ -107,7 +108,8 @@ fn paint_path(context: &CanvasRenderingContext2d, pen: &Pen, path: &str) -> Resu
     Ok(())
 }
 
-/// Paints a text, and returns where it ends. A cleared box replaces the outline that a label has in SVG.
+/// Paints a text, and returns the x position of its end. Where SVG would draw an outline around a label, the canvas
+/// clears a box behind the label instead.
 fn paint_text(
     context: &CanvasRenderingContext2d,
     pen: &Pen,

@@ -11,8 +11,8 @@ use leptos_router::{
 use super::super::{address::Address, state::State};
 use crate::{pages::in_place, prefix::prefixed};
 
-/// While the user moves the diagram, the URL and the loaded events follow at this interval. Browsers limit how often a
-/// page may change its URL.
+/// While the user moves the diagram, the URL is updated and events are loaded only at this interval, because browsers
+/// limit how often a page may change its URL.
 const SETTLE: Duration = Duration::from_millis(300);
 
 pub(super) fn keep_settled(state: State) {
@@ -55,8 +55,9 @@ fn sync_url(state: State) {
     Effect::new(move |was_moving: Option<bool>| {
         let (path, is_moving) = (state.settled.read().path(), state.is_moving.get_value());
         if let Some(before) = untrack(in_url).filter(|before| before.path() != path) {
-            // Replace the history entry of a URL that has an event but no time. Such a URL pauses the timeline, which
-            // changes the URL, so going back to it would only trigger the same change again.
+            // If the previous URL has an event but no time, replace its history entry instead of adding one. Opening
+            // such a URL pauses the timeline, which adds the time to the URL. So the back button would return to that
+            // URL and be sent forward again at once.
             let is_passing = before.selected.is_some() && before.at.is_none();
             let replace = is_passing || (is_moving && was_moving == Some(true));
             navigate(

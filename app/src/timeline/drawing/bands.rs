@@ -57,8 +57,9 @@ impl Drawing<'_> {
         }
     }
 
-    /// Returns the node whose process started during a Lamport jump. A restarted node continues above the Lamport times
-    /// that it had reserved on disk, and its messages raise the times of the other nodes.
+    /// Returns the node whose restart caused the Lamport jump `fold`: the node whose process started during the jump. A
+    /// restart causes a jump because the node skips all Lamport times that it had reserved on disk. Its messages then
+    /// raise the times of the other nodes.
     pub(super) fn restarted(&self, fold: &Fold<'_>) -> Option<String> {
         let Gap::Jump { .. } = fold.gap else { return None };
         let during_us = fold.before.corrected_us - NEAR_US..=fold.after.corrected_us;

@@ -22,8 +22,8 @@ pub(super) fn relations(
     selected: &EventId,
 ) -> Option<Vec<Relation>> {
     let own = known.iter().find(|event| selected.is(event))?.lamport;
-    // Consider only events within this range of Lamport times. Lamport times rise along every causal path, so no path
-    // between the drawn and the selected events leaves the range.
+    // Search only the events whose Lamport times lie within the range spanned by the drawn events and the selected
+    // event. Lamport times rise along every causal path, so a path between two events in this range cannot leave it.
     let range = drawn.events.first()?.lamport.min(own)..=drawn.events.last()?.lamport.max(own);
     let all = Trace::read(
         known

@@ -101,8 +101,8 @@ impl Drawing<'_> {
         })
     }
 
-    /// Returns whether a message without a receive event counts as lost. It does not if it may still arrive, or if the
-    /// receiver's events from that time are unknown.
+    /// Returns whether a message without a receive event counts as lost. Returns false if the message may still arrive,
+    /// or if the receiver's events from that time are unknown.
     fn is_lost(&self, send: &TraceEvent) -> bool {
         let Some(peer) = send.peer.as_deref() else {
             return false;

@@ -13,7 +13,7 @@ const NEAR_PX: i32 = 400;
 #[derive(Clone, Copy)]
 pub(super) struct Scroller {
     pub(super) node: NodeRef<Div>,
-    /// The last known `scrollTop`. Any difference from it was caused by the user.
+    /// The last known `scrollTop`. If the actual value differs, the user has scrolled.
     top: StoredValue<i32>,
     is_adjusting: StoredValue<bool>,
 }

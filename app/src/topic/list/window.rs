@@ -38,8 +38,8 @@ impl Window {
         self.loaded.end > 0
     }
 
-    /// Replaces the offsets that `page` covers. If the page begins after the window's end, the window moves there.
-    /// Returns the number of offsets that it has skipped.
+    /// Merges `page` into the window, replacing the rows at the offsets that the page covers. If there is a gap between
+    /// the window's end and the page, the page replaces the whole window. Returns the number of offsets in that gap.
     pub(super) fn merge(&mut self, page: SearchPage) -> u64 {
         let page = Self::new(page);
         self.set_stored(page.stored.clone());

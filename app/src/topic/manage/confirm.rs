@@ -35,7 +35,8 @@ struct Changed {
 pub(crate) fn dialog(topic: Topic) -> AnyView {
     let node = NodeRef::<Dialog>::new();
     Effect::new(move |_| match (topic.change.get(), node.get()) {
-        // The form must exist first, so that it gets the focus. Opening fails only if the dialog has left the page.
+        // Open the dialog in the next animation frame, so that its form exists by then and gets the focus. Ignore the
+        // result: opening fails only if the dialog has left the page.
         (Some(_), Some(dialog)) => request_animation_frame(move || drop(dialog.show_modal())),
         (None, Some(dialog)) => dialog.close(),
         _ => {}
@@ -74,7 +75,8 @@ fn form(topic: Topic, change: Change) -> AnyView {
         }
     };
     let (error, is_running) = (RwSignal::new(String::new()), RwSignal::new(false));
-    // A retry uses the same request id, so that the change is applied only once.
+    // Create a new request id only when the body changes. A retry then uses the same id, so the change is applied only
+    // once.
     let body = memo(move || plan.get().ok()?.body);
     let id = memo(move || body.with(|_| new_producer()));
     let submit = move |event: SubmitEvent| {

@@ -115,7 +115,9 @@ pub(super) fn parse_headers(text: &str) -> Result<Headers, String> {
         .collect()
 }
 
-/// Encodes capital letters, because HTTP ignores the case of a name, and `_`, because proxies drop such headers.
+/// Returns the HTTP header name for a message's header `name`. Everything except lower-case letters and `-` is
+/// percent-encoded. That includes capital letters, because HTTP ignores the case of a name, and `_`, because proxies
+/// drop headers whose names contain it.
 fn http_name(name: &str) -> String {
     let mut http = "wiber-header-".to_owned();
     for byte in name.bytes() {

@@ -38,8 +38,8 @@ impl Comparison {
         }
         let keys: BTreeSet<&String> = files.iter().flat_map(|(_, file)| file.keys.keys()).collect();
         for key in &keys {
-            // Compare a nested key only among the files that have its parent key. So a missing user is reported once,
-            // and not again for each of the user's rights.
+            // Compare a nested key only among the files that have its parent key. For example, a user who is missing
+            // from one file is then reported once, and not again for each of the user's rights.
             let parent = key.rsplit_once('.').map(|(parent, _)| parent.to_owned());
             let parent = parent.filter(|parent| keys.contains(parent));
             let mut values: BTreeMap<Option<&String>, Vec<String>> = BTreeMap::new();

@@ -69,7 +69,7 @@ pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
 }
 
 impl VoterConfigs<'_> {
-    /// Returns the new settings. The arguments are the settings in force until now.
+    /// Returns the new settings. The arguments are the settings that are currently in force.
     pub(crate) fn decide(&self, policy: Policy, limits: ClusterLimits, max_ended_jobs: u64) -> Agreed {
         let has_answers = self.is_majority(|voice| match voice {
             MemberConfig::Says(_) => true,

@@ -1,4 +1,5 @@
-//! Caches the ids of older jobs: those that were enqueued before their queue began to keep a card for each job.
+//! Caches the ids of older jobs: those that were enqueued before their queue began to keep a card (the stored details)
+//! for each job.
 //!
 //! The replicated state does not have these ids. Without the cache, each request for an unknown id would read all older
 //! jobs from the log again.

@@ -1,4 +1,5 @@
-//! Caches log entries and chunks, so that workers that take a backlog job by job read each from the disk only once.
+//! Caches log entries and chunks. Workers often take a backlog one job at a time, and without the cache each job would
+//! read its whole entry or chunk from the disk again.
 //!
 //! An entry is cached if a reader has used only part of it, because the next key or job is often in the same entry. An
 //! entry with many topics is cached for the readers of the other topics. The positions of an entry's records stay

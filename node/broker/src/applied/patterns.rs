@@ -13,16 +13,19 @@ const MAX_PARTS: usize = 16;
 /// The kind of names that a reader's pattern is matched against.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
-    /// The conversations of a person. Keep this variant first: the first item of `Patterns::roots` then tells whether any
-    /// reader watches conversations.
+    /// The conversations of a person. This variant must stay first, so that it sorts first in `Patterns::roots`.
+    /// Checking the first item there then tells whether any reader watches conversations.
     Person(Arc<str>),
     Topics,
     /// The subjects of a stream.
     Subjects(Arc<str>),
     /// The NATS consumers of a stream.
     Consumers(Arc<str>),
-    /// The keys of a topic. For keys, a reader's `ReaderWaker` holds the matching record's offset instead of a log index. Keep
-    /// this variant last: the last item of `Patterns::roots` then tells whether any reader follows keys.
+    /// The keys of a topic. For keys, a reader's `ReaderWaker` holds the matching record's offset instead of a log
+    /// index.
+    ///
+    /// This variant must stay last, so that it sorts last in `Patterns::roots`. Checking the last item there then tells
+    /// whether any reader follows keys.
     Keys(Arc<str>),
 }
 
@@ -127,7 +130,7 @@ impl PatternWatch {
     }
 
     /// Returns the index of the first log entry that has matched the patterns since the last call, or `u64::MAX` if
-    /// none has. The next match wakes the reader, but further matches do not until this is called again.
+    /// none has. Between two calls, only the first match wakes the reader.
     pub(crate) fn take_first(&self) -> u64 {
         let mut taken = u64::MAX;
         self.bell.send_if_modified(|first| {

@@ -21,7 +21,7 @@ use super::{
     patterns::{PatternWatch, Patterns, Scope},
 };
 
-/// Topics that no task watches are removed from the table, but only when it has at least this many topics.
+/// The table is swept only once it has at least this many topics. A sweep removes the topics that no task watches.
 const FIRST_SWEEP: usize = 1024;
 
 /// Tells waiting tasks the applied log index and the newest offset of each watched topic.

@@ -66,8 +66,9 @@ fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
     outcomes.first().copied().ok_or(GroupRefusal::Unknown)
 }
 
-/// Carries out one client's requests to groups. Every record names the client's connection, so revoking the connection
-/// also stops a request that takes several commits.
+/// Carries out one client's requests to groups. Every record that a request commits carries the id of the client's
+/// connection. If the connection is revoked during a request that takes several commits, the remaining commits have no
+/// effect.
 #[derive(Clone, Copy)]
 pub(crate) struct Requests<'a> {
     broker: &'a Broker,

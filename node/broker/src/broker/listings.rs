@@ -47,8 +47,9 @@ impl Broker {
             summaries.lock().push(GroupSummary {
                 paused: consumer
                     .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
-                // If a group has sleeping jobs and its progress is not computed yet, send a default `progress`. Without
-                // this field, clients fall back to the group's lag, which wrongly counts sleeping jobs as waiting.
+                // If a group has sleeping jobs and its progress is not computed yet, send a default `progress` instead
+                // of none. Without the field, clients would fall back to the group's lag, which wrongly counts sleeping
+                // jobs as waiting.
                 progress: findings
                     .progress(line)
                     .or_else(|| consumer.filter(|of| of.sleeping() > 0).map(|_| Box::default())),
@@ -186,8 +187,9 @@ impl Broker {
             groups,
         };
         for offset in dated_offsets(&report) {
-            // If the record at `offset` is deleted, `fetch` returns the next record. Use that record's time only if
-            // `offset` is a group's position: the next record is then the group's oldest unfinished one.
+            // If the record at `offset` is deleted, `fetch` returns the next record instead. That record's time is
+            // useful only if `offset` is a group's position, because the record is then the group's oldest unfinished
+            // one. For any other offset, report no time.
             let is_position = report
                 .groups
                 .iter()

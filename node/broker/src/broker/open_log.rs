@@ -65,7 +65,8 @@ impl Broker {
             };
             let text = error.to_string();
             match error {
-                // Repair the same damage only once. If the damage reappears, the disk is losing writes at that place.
+                // Attempt each repair only once. If the same damage is still there after its repair, the disk is losing
+                // writes at that place, and another repair would not help.
                 OpenError::Damaged {
                     damage: Some(damage), ..
                 } if repaired.as_ref() != Some(&text) => {

@@ -41,8 +41,8 @@ struct Files {
 }
 
 impl Broker {
-    /// Opens the log and its index. Entries beyond the index are checked for damage right away, because the Raft engine
-    /// reads them before repairs can run. The scrubber checks the older entries later.
+    /// Opens the log and its index. Entries that the index does not cover yet are checked for damage right away,
+    /// because the Raft engine reads them before repairs can run. The scrubber checks the older entries later.
     async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<Files> {
         let (dir, disk, stamp) = (
             self.index_dir.clone(),

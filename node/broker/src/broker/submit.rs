@@ -30,8 +30,9 @@ pub(crate) struct Write {
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether these records are traced in full: every node then logs each step of their processing.
     pub is_followed: bool,
-    /// If true, the commit timeout starts only once the records are queued for a leader. This is for publishers that do
-    /// not always ask for a reply, and so would not notice a timeout.
+    /// If true, the commit timeout starts only once the records are queued for a leader, so waiting for the queue
+    /// cannot time out. This is for publishers that do not always ask for a reply: they would not notice that their
+    /// records were dropped.
     pub is_patient: bool,
 }
 

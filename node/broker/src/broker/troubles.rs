@@ -34,9 +34,10 @@ const READ_TIME: Duration = Duration::from_millis(20);
 /// Each periodic check of a group looks at no more than this many of the group's lanes.
 const SAMPLED_LANES: usize = 1_000;
 
-/// Counts the jobs that were lost before this node started. The first round of sampling would be too late for this
-/// count: records that expired during an outage are deleted as soon as there is a leader, and those losses must be
-/// reported as new.
+/// Counts the jobs that were lost before this node started, so that they are not reported as new losses.
+///
+/// This count cannot wait for the first round of sampling. Records that expired during an outage are deleted as soon as
+/// there is a leader. By the first round they would count as earlier losses, but they must be reported as new.
 fn earlier_losses(replica: &Replica) -> Losses {
     let state = replica.state.read();
     let losses = state
@@ -184,8 +185,9 @@ impl Broker {
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
-        // Jobs that were lost before this node started must not be reported as new. If the node started without groups,
-        // count those jobs only now, because catching up may have copied the cluster's whole history.
+        // Jobs that were lost before this node started must not be reported as new. Normally they are already counted
+        // in `earlier`. A node that started without groups counts them only now, because catching up may have brought
+        // it the cluster's whole history, including old losses.
         let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.applied(), 0);
         loop {

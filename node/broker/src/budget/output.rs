@@ -32,9 +32,10 @@ pub const MAX_BYTES: usize = 256 << 20;
 /// Large pages are read only while the total stays below this size. The rest of the budget is reserved for subscribers with
 /// small messages, so that they never queue behind many large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
-/// The part of the budget that unsent output must leave free for reading from the log. If less is free, a read that
-/// waits for memory disconnects stalled clients. Otherwise, the read just waits for other reads to release their
-/// reservations.
+/// The amount of the budget that unsent output must leave free for reading from the log.
+///
+/// If unsent output leaves less than this, a read that waits for memory disconnects stalled clients. If it leaves
+/// enough, the shortage comes from the reservations of other reads, so the read just waits for those.
 const READS_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not read its output for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -116,7 +117,8 @@ impl OutputBudget {
         let mut holders = self.holders.lock();
         if holders.len() == holders.capacity() {
             holders.retain(|holder| holder.strong_count() > 0);
-            // Keep the list at most half full. Otherwise, each further connection could cause another scan of the whole list.
+            // Make room for as many connections again. If the list stayed nearly full, each new connection could
+            // trigger another scan of the whole list.
             let open = holders.len();
             holders.reserve(open);
         }

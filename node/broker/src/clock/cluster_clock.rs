@@ -98,8 +98,8 @@ impl ClusterClock {
 
     /// Returns the current time. Synchronised cluster time never goes back, unless it is set to an earlier time.
     pub fn moment(&self) -> Moment {
-        // Copy the parameters that convert to cluster time before reading the clocks. If the thread is delayed in
-        // between, the result is less exact, but still correct.
+        // First copy the parameters that convert to cluster time, and then read the clocks. In this order, a delay of
+        // the thread between the two steps only makes the result less exact, not wrong.
         let reading = *self.reading.read();
         let (wall_ns, mono_ns) = (self.clock.wall_ns(), self.clock.monotonic_ns());
         let stamp = reading.at(wall_ns, mono_ns);
@@ -128,7 +128,7 @@ impl ClusterClock {
         Moment {
             ts_us: wall_ns.div_euclid(US),
             corrected_us: stamp.cluster_ns.max(latest_ns).div_euclid(US),
-            // The 2 µs make up for rounding down the estimate and the bound.
+            // Add 2 µs to the bound, because rounding down the estimate and the bound can each lose up to 1 µs.
             error_bound_us: u64::try_from(bound_ns / US + 2).unwrap_or(u64::MAX),
             synchronised: true,
         }
@@ -147,9 +147,11 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the suspicion (φ) that the node `peer` has failed. `None` if `peer` is unknown, or if φ
-    /// cannot be computed yet. `starved` is how long this process did not run since the last message from `peer`. The
-    /// peer is not suspected for that time.
+    /// Returns the suspicion (φ) that the node `peer` has failed. `None` if `peer` is unknown, or if φ cannot be
+    /// computed yet.
+    ///
+    /// `starved` is how long this process was not running since the last message from `peer`. That time does not count
+    /// as silence of the peer.
     pub fn suspicion(&self, peer: &str, starved: Duration) -> Option<f64> {
         let clock_sync = self.clock_sync.lock();
         let peer = clock_sync.peers().iter().find(|known| known.name == peer)?;

@@ -54,8 +54,8 @@ pub struct Lamport {
 struct Shared {
     path: PathBuf,
     files: Box<dyn AtomicFiles>,
-    /// The last clock value that was handed to a caller. If it is above `ceiling`, that caller waits until a higher
-    /// ceiling is on disk.
+    /// The last clock value that was assigned to a caller. It can be above `ceiling`. The caller then waits until a
+    /// higher ceiling is on disk before it uses the value.
     value: AtomicU64,
     /// The highest value that is reserved on disk. The clock never returns a value above it.
     ceiling: AtomicU64,
@@ -178,8 +178,8 @@ impl Lamport {
         let mut has_reserved_space = shared.has_reserved_space.lock();
         let ceiling = shared.ceiling.load(Acquire);
         let stored = shared.files.read(&shared.path).ok().flatten();
-        // The file is damaged if it is unreadable, or if its value is below `ceiling`. A higher value is fine: a write
-        // that reported a failure may still have stored it.
+        // The file is damaged if it is unreadable, or if its value is below `ceiling`. A value above `ceiling` is not
+        // damage: a write may have reached the disk although it reported a failure.
         let is_damaged = stored.and_then(|bytes| parse(&bytes).ok()) < Some(ceiling);
         if is_damaged {
             shared.write(ceiling, &mut has_reserved_space)?;
@@ -271,7 +271,8 @@ impl Shared {
             let ceiling = self.ceiling.load(Acquire);
             if value > self.refill_at.load(Relaxed) && !reserver.asked {
                 reserver.asked = true;
-                // Until the next ceiling is written, let values up to the current ceiling pass without waiting.
+                // The next ceiling is now requested. Raise `refill_at` to the current ceiling, so that callers with
+                // values up to that ceiling skip this function until the write is done.
                 self.refill_at.store(ceiling, Relaxed);
                 if self.has_thread {
                     self.work.notify_one();
@@ -282,8 +283,8 @@ impl Shared {
             if value <= ceiling || self.stalled.load(Relaxed) || self.is_late.load(Relaxed) {
                 return;
             }
-            // Report a hung disk only after two timeouts of half the limit each. A single timeout may only mean that
-            // the process was suspended.
+            // Wait twice for half of `LONGEST_WAIT` instead of once for all of it, and report a hung disk only if both
+            // waits time out. A single timeout may only mean that the process was suspended.
             if self.done.wait_for(&mut reserver, LONGEST_WAIT / 2).timed_out() && reserver.asked {
                 timeouts += 1;
                 self.is_late.fetch_or(timeouts == 2, Relaxed);

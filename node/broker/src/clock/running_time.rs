@@ -112,8 +112,8 @@ mod tests {
     fn a_suspended_process_does_not_count_the_time_before_its_next_beat() {
         let time = RunningTime::new(0);
         time.beat(50 * MS);
-        // The process was suspended for a minute. Another task may read the clock before the next `beat`, and must not
-        // see that minute either.
+        // The process was suspended for a minute. Another task may read the clock before the next `beat`. That reading
+        // must not include the minute, just like the readings after the `beat`.
         assert_eq!(time.at(60_000 * MS), 120 * MS);
         time.beat(60_000 * MS);
         assert_eq!(time.at(60_010 * MS), 130 * MS);

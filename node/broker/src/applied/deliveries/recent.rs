@@ -1,8 +1,8 @@
 //! Remembers which records were recently granted to consumer tasks on other nodes.
 //!
-//! A *grant* allows a task to send one record to a client, and a *result* is the list of grants for one request. A node
-//! normally learns the result by applying the request. If it cannot, it asks the leader for the result, so that it can
-//! give the records back unsent.
+//! A *grant* allows a task to send one record to a client. A *result* is the list of grants for one request. A node
+//! normally learns the result by applying the request. A node that has fallen behind asks the leader instead, and then
+//! gives the records back unsent. The leader answers from the results remembered here.
 
 use std::collections::BTreeMap;
 

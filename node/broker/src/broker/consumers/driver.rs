@@ -75,7 +75,8 @@ impl DeliveryRound {
         DeliveryRequest {
             revision: self.revision,
             skip_to: plan.skip_to,
-            // Request at least one message if the plan is empty, because a request for none would not advance the search.
+            // Even if the plan is empty, request at least one message. A request for zero messages would not move the
+            // consumer's search position forward.
             count: (count as u64).max((plan.offsets.is_empty() && plan.abandoned.is_empty()).into()),
             receiver: 0,
         }
@@ -102,8 +103,8 @@ struct Driver<'a> {
     /// The progress of the search, as `(consumer revision, offset)`. No new message was found below the offset. The
     /// offset is valid only for that revision.
     searched: (u64, u64),
-    /// How many waiting pulls had arrived ([`PullDemand::added_patient`]) at the last search for messages, if that
-    /// search found nothing. An unchanged count means that no further pull has begun to wait.
+    /// Set if the last search for messages found nothing. Holds the value of [`PullDemand::added_patient`] at that
+    /// search. If the value is still the same at the next search, no new pull has begun to wait in between.
     idle_for: Option<u64>,
 }
 
@@ -290,8 +291,9 @@ impl Driver<'_> {
                 );
                 let plan = &forecast.plan;
                 self.searched = (revision, plan.skip_to);
-                // Do not record the search's progress while the same pulls keep waiting. The consumer's filter may
-                // still change to include the skipped messages.
+                // Do not save the search position if the last search also found nothing and no new pull has begun to
+                // wait. Saving it would skip the non-matching messages for good, but the consumer's filter may still be
+                // changed to include them.
                 let idle_for =
                     (plan.offsets.is_empty() && !plan.is_unfinished).then_some(wants.added_patient);
                 let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
@@ -330,7 +332,8 @@ impl Driver<'_> {
         if !served.is_local && self.grants.catch_up().await? {
             return Ok(());
         }
-        // If there may be too few messages for all nodes, the nodes take turns and share the messages.
+        // If there may be too few messages for all nodes, share them: wait one turn for each node that is ahead of this
+        // one, and then request only this node's share.
         if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.forecast.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 let turn = served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT;
@@ -362,7 +365,8 @@ impl Driver<'_> {
             .take_while(|grant| !is_readable(grant))
             .count();
         if unreadable > 0 {
-            // Request the unreadable messages anyway, because `send` can defer only messages that were granted.
+            // The next messages cannot be read on this node. Request them anyway, so that `send` can defer them. It can
+            // defer only messages that were granted.
             let granted = self
                 .grants
                 .request(round.request(unreadable), wants.added)

@@ -62,8 +62,9 @@ struct OpenRequest {
 /// The result of a delivery request: the messages that this node may send.
 pub(in crate::broker) struct Granted {
     pub delivery: Delivery,
-    /// The number of pulls that had arrived when the request was made. Only those pulls may get the messages. Otherwise
-    /// a pull could get a message that another client acknowledged before the pull began.
+    /// The number of pulls that had arrived when the request was made. Only those pulls may get the messages. A later
+    /// pull must not get them, because another client may have acknowledged a message between the request and that
+    /// pull.
     pub added: u64,
 }
 
@@ -110,16 +111,18 @@ impl<'a> Grants<'a> {
         }
         let op = ConsumerOp::Acknowledge(self.unsent.clone());
         let returned = self.served.commit(Route::Reachable, op).await;
-        // Keep `unsent` for a retry only if the commit has certainly failed. If the commit did succeed, another node
-        // may have delivered the message in the meantime, and a retry would cancel that node's delivery.
+        // Keep `unsent` for a retry only if the commit has certainly failed. After any other error, the commit may have
+        // succeeded, and another node may since have delivered the message. Giving the message back again would cancel
+        // that node's delivery.
         if !matches!(returned, Err(DeliveryError::NoLeader | DeliveryError::DiskFull)) {
             self.unsent.clear();
         }
         returned.map(|()| None)
     }
 
-    /// Catches up with the leader if `must_catch_up` is set, and then returns `true` to tell the caller that its
-    /// delivery plan is outdated.
+    /// Catches up with the leader if `must_catch_up` is set. Returns `true` if it has caught up, which means that the
+    /// caller's delivery plan is outdated.
+    ///
     /// Fails at once if the port reports that this node is behind.
     pub(super) async fn catch_up(&mut self) -> Result<bool, DeliveryError> {
         if mutant::is_broken(Mutant::BehindNodePulls) {
@@ -213,8 +216,9 @@ impl<'a> Grants<'a> {
             }
             match replica.leaders_grants(receiver).await {
                 Some(grants) => Ok(Some(grants)),
-                // The leader reported no grants, so catch up with the log. If the result has still not arrived then,
-                // the request was lost, or a snapshot has replaced its entry.
+                // The leader knows of no grants for the request, so catch up with the log. If the request was
+                // committed, applying it delivers the result. If no result arrives even then, the request was lost, or
+                // a snapshot has replaced its entry.
                 None => replica.await_read_index().await.map(|()| None),
             }
         };
@@ -234,8 +238,11 @@ impl<'a> Grants<'a> {
         Ok(None)
     }
 
-    /// Returns how long this node may take to apply a committed request. If attempts are limited, the target is half
-    /// the acknowledgement timeout. That leaves time to give back a message's last attempt before it expires.
+    /// Returns how long the task waits for this node to apply a committed request.
+    ///
+    /// If the consumer limits delivery attempts, this is half the acknowledgement timeout. The other half is left for
+    /// giving back the grants, so that a message's last attempt does not expire unsent. The result is kept between the
+    /// heartbeat interval and the read index timeout.
     fn patience(&self) -> Duration {
         let timeout_ms = self.served.with_state(|consumer| {
             let definition = &consumer.definition;

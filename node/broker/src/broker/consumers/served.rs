@@ -48,7 +48,8 @@ pub(super) struct LocalState {
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
     /// How far a waiting pull has searched without finding a new message: `(consumer's reset count, offset)`. A reset
-    /// of the consumer invalidates the offset. Widening the filter does not, so skipped messages stay skipped.
+    /// of the consumer invalidates the offset. The offset stays valid when the filter is widened, so messages that the
+    /// old filter skipped are not delivered later.
     pub searched: (u64, u64),
 }
 

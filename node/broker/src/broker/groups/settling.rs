@@ -67,8 +67,8 @@ impl Requests<'_> {
             result: Settled::default(),
         };
         if replica.log_format.current() < 3 {
-            // Redriving and dropping need log format 3. Commit an empty request first, which either switches the format
-            // or is refused.
+            // Redriving and dropping need log format 3. Commit a request with no dead letters first. That commit
+            // switches the log to format 3, or is refused if the switch is not possible.
             self.change_group(
                 &request.key,
                 WorkAction::Settle {

@@ -26,9 +26,11 @@ const AHEAD_BYTES: usize = 8 << 20;
 const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
 /// If a client's last output was below this size, its next page counts as small and need not queue behind large reads.
 const SMALL_BYTES: usize = 256 << 10;
-/// Extra time before a client counts as too slow and is disconnected. It applies while the node is not writing to the
-/// client, because the delay is then the node's fault. The time is limited to avoid a deadlock: the node may be
-/// preparing an answer that needs the memory held by the unwritten output.
+/// The extra time that a client gets, while the node is not writing to it, before it is disconnected as too slow. The
+/// delay is then the node's fault, not the client's.
+///
+/// The extra time must be finite to avoid a deadlock. The node may be delaying the write because it is preparing an
+/// answer, and that answer may need the memory that the unwritten output holds.
 const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Account {
@@ -47,7 +49,8 @@ struct AccountUsage {
     reads: usize,
     /// Whether the node is writing to the client, so that any delay is the client's fault.
     is_writing: bool,
-    /// When the client last read its output, or when no output was last waiting for it.
+    /// Since when the client's output has been waiting: the time of its last read, or the time at which output began to
+    /// wait, whichever is later.
     since: Instant,
     reads_small_pages: bool,
     /// Whether the budget has disconnected the client. The account has then released its bytes, and ignores all charges.

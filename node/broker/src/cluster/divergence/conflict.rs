@@ -117,9 +117,9 @@ async fn contradicted(log: &LogStore, append: &AppendRequest) -> Option<u64> {
     let end = (first + append.entries.len() as u64).min(committed.index + 1);
     let mut next = first.max(log.log().purged().map_or(0, |(_, purged)| purged + 1));
     while next < end {
-        // An entry that cannot be read cannot be compared.
+        // If the stored entries cannot be read, they cannot be compared, so report no conflict.
         let stored = log.stored(next, end, APPEND_BYTES).await.ok()?;
-        // The read returns nothing if retention has deleted the entries in the meantime.
+        // The read returns nothing if retention has deleted the entries in the meantime. Report no conflict then.
         next = stored.last()?.index + 1;
         for entry in stored {
             let at = usize::try_from(entry.index - first).ok()?;

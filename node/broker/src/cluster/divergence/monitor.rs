@@ -66,9 +66,9 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
-        // Do not retry quickly while the member's disk hangs, or while a node with a new data folder runs at the member's
-        // address. Both may last for days. On a slow link, the retries would take bandwidth from the node that is copying
-        // the log.
+        // A failed comparison is normally retried quickly. Use the normal interval instead while the member's disk
+        // hangs, or while a node with a new data folder runs at the member's address. Both may last for days. On a slow
+        // link, quick retries would also take bandwidth from the new node while it copies the log.
         let is_replaced = || {
             let found = link
                 .connected()
@@ -127,8 +127,10 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareE
 }
 
 /// If this node leads but lacks entries that the member `id` has committed, hands leadership over to that member.
-/// Otherwise this node would commit different entries at the same indexes. This situation arises only after a data
-/// folder was restored. A leader of an earlier term also lacks entries, until it has stepped down.
+/// Otherwise this node would commit different entries at the same indexes.
+///
+/// A current leader can lack committed entries only after a data folder was restored. The other case is a leader of an
+/// earlier term that has not stepped down yet.
 async fn give_way(replica: &Replica, id: RaftId, committed: Option<LogId>) {
     let Some(missing) = committed.filter(|committed| !replica.log.has(*committed)) else {
         return;
@@ -281,7 +283,8 @@ async fn judge(replica: &Replica) {
     loop {
         let mut now = judged(replica);
         if matches!(now, MajorityVerdict::Undecided(_)) {
-            // Compare with all members again, because their results may predate the conflict.
+            // No verdict is possible yet. Compare with all members again, because the stored results may be from before
+            // the conflict.
             let members = replica.other_members();
             let looks = members
                 .iter()
@@ -345,7 +348,8 @@ async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
             set(Some(text));
         }
     }
-    // Forget the last reported commit, because the leader that reported it may have another history.
+    // Forget the last commit position that a leader has reported, because that leader's log may differ from this
+    // node's.
     histories.reported.lock().take();
 }
 

@@ -32,8 +32,10 @@ impl Drop for OpenAdvanceRequest<'_> {
 }
 
 impl NatsConsumer {
-    /// Returns whether this node may request messages in advance. If the node fails before it sends a granted message,
-    /// the message loses one delivery attempt. So no advance request is made if it could use a message's last attempt.
+    /// Returns whether this node may request messages in advance.
+    ///
+    /// An advance request is not allowed if it could use a message's last delivery attempt. A grant spends an attempt,
+    /// so if the node failed before sending, the message would have no attempt left.
     pub(super) fn may_advance(&self, consumer: &Consumer) -> bool {
         let definition = &consumer.definition;
         !self.is_local
@@ -83,8 +85,9 @@ impl Driver<'_> {
                 end,
             )
         } else if served.with_state(is_new_here) == Some(true) {
-            // Request 0 messages. The request only adds this node to the nodes that take turns receiving messages.
-            // Otherwise the advance requests of another node would take every message.
+            // Request 0 messages, only to register this node among the nodes that take turns receiving messages.
+            // Without a turn, this node would get nothing, because another node's advance requests would take every
+            // message.
             (0, latest)
         } else {
             return false;

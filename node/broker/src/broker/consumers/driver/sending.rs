@@ -74,8 +74,9 @@ impl Driver<'_> {
         else {
             return Ok(());
         };
-        // This node has just applied its own delivery request, so its state includes every earlier commit. It is
-        // therefore up to date for the first `added` pulls, which arrived before that request was sent.
+        // This node has just applied its own delivery request, so its state includes everything committed before that
+        // request. The first `added` pulls arrived before the request was sent, so the state is recent enough to answer
+        // them.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.prepare(&delivery, new, &mut records).await {
@@ -148,8 +149,8 @@ impl Driver<'_> {
             newest_below,
             ..Selector::of(&served.key.topic, &definition.filters)
         };
-        // Use the cached count only while at least one message is known to remain. Clients treat 0 as the end of the
-        // stream, so the count must be 0 exactly when no message remains.
+        // The cached count is only approximate. Use it only if it stays above 0 and at least one message is known to
+        // remain. Clients treat 0 as the end of the stream, so the count must be 0 exactly when no message remains.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

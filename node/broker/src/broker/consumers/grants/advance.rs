@@ -27,8 +27,8 @@ impl Grants<'_> {
         added: u64,
     ) -> bool {
         let (replica, leader) = (&self.served.replica, self.served.replica.leader());
-        // Make no advance request if the acknowledgement timeout is short. If this node is cut off, it needs time to
-        // give back a granted attempt before the attempt times out.
+        // Make no advance request if the acknowledgement timeout is short. If this node were cut off from the leader, a
+        // short timeout would expire before the node could give back the granted messages.
         if self.must_catch_up || self.patience() < replica.timings.read_index {
             return false;
         }
