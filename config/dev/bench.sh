@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The benchmarks. They measure the build of `cargo install`.
 
-bench_rows="jobs latency pipelined parallel kilobyte large groups subscribers jetstream applications failover silence clocks history conversations topics keys work"
+bench_rows="jobs latency pipelined parallel kilobyte large groups subscribers jetstream applications failover silence clocks history conversations topics keys delayed work"
 
 bench() {
   case ${1:-} in

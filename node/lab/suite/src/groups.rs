@@ -12,7 +12,7 @@ use super::{
     Bench, Figure, Row,
     conn::Conn,
     speed::load,
-    topics::{leader, send_all},
+    topics::{largest_memory_bytes, leader, send_all},
 };
 use crate::numbers::count;
 
@@ -54,16 +54,6 @@ fn ask(conn: &mut Conn, command: &str) -> anyhow::Result<String> {
 fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
-}
-
-fn memory_bytes(bench: &Bench<'_>) -> f64 {
-    bench
-        .cluster
-        .memory()
-        .into_iter()
-        .map(|one| one.resident)
-        .max()
-        .unwrap_or(0) as f64
 }
 
 /// Compares the speed of a group with order by key and a group without order, as in the row `groups`. The two alternate
@@ -169,7 +159,7 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         times_ms.push(began.elapsed().as_secs_f64() * 1e3);
         if group == 0 {
             // Take the memory baseline after the first group, because its reads also fill caches.
-            before = memory_bytes(bench);
+            before = largest_memory_bytes(bench);
         }
     }
     times_ms.sort_by(f64::total_cmp);
@@ -179,7 +169,7 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         "p50 {:.1} ms of {BLOCKED_GROUPS}",
         times_ms[times_ms.len() / 2]
     )));
-    let each = (memory_bytes(bench) - before).max(0.0) / f64::from(BLOCKED_GROUPS - 1);
+    let each = (largest_memory_bytes(bench) - before).max(0.0) / f64::from(BLOCKED_GROUPS - 1);
     bench.note(Figure::new(
         Row::Work,
         "resident memory for each such group",
@@ -201,7 +191,7 @@ fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         }
         anyhow::Ok(median(&mut rates))
     };
-    let (before, bytes_before) = (speed(bench)?, memory_bytes(bench));
+    let (before, bytes_before) = (speed(bench)?, largest_memory_bytes(bench));
     let node = &bench.cluster.nodes()[bench.cluster.await_settled()?];
     std::thread::scope(|scope| {
         let create = |creator| {
@@ -216,7 +206,7 @@ fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             .into_iter()
             .try_for_each(|thread| thread.join().ok().context("a thread has panicked")?)
     })?;
-    let bytes = (memory_bytes(bench) - bytes_before) / (each * CREATORS) as f64;
+    let bytes = (largest_memory_bytes(bench) - bytes_before) / (each * CREATORS) as f64;
     let after = speed(bench)?;
     let name = format!("publish speed with {} idle groups", count(each * CREATORS));
     let figure = Figure::new(Row::Work, name, 100.0 * after / before, "% of none").at_least(90.0);

@@ -222,6 +222,7 @@ fn measure_session(
             Row::Silence => failover::silent(&mut bench),
             Row::Topics => topics::many_topics(&mut bench),
             Row::Keys => topics::keys(&mut bench),
+            Row::Delayed => topics::ids_and_delayed(&mut bench),
             Row::Clocks => clocks::measure(&mut bench),
         };
         if let Err(error) = measured {

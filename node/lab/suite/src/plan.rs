@@ -39,6 +39,8 @@ pub(super) enum Row {
     Topics,
     /// The same with millions of keyed records, and cleaning after half of them are deleted.
     Keys,
+    /// The memory of a million remembered ids, and of a million delayed messages.
+    Delayed,
     /// Order by key, the backlog of a locked key, and many idle groups.
     Work,
     /// The last messages of one conversation among many.
@@ -64,6 +66,7 @@ impl Row {
             Self::Clocks => "clocks",
             Self::Topics => "topics",
             Self::Keys => "keys",
+            Self::Delayed => "delayed",
             Self::Work => "work",
             Self::Conversations => "conversations",
         }
@@ -88,6 +91,7 @@ impl Row {
             Self::Conversations => "the last messages of one conversation among many, after a restart",
             Self::Topics => "many topics: memory, restart, publish speed afterwards",
             Self::Keys => "many keyed records: memory, restart, publish speed afterwards, cleaning",
+            Self::Delayed => "many remembered ids, and many delayed messages: memory",
             Self::Failover => {
                 "the leader is killed or stopped: time until another node acknowledges a publish"
             }
@@ -118,6 +122,7 @@ impl Row {
             Self::Applications => 7,
             Self::Conversations => 9,
             Self::History => 10,
+            Self::Delayed => 11,
             Self::Jobs => 8,
         }
     }
@@ -277,7 +282,7 @@ impl Plan {
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();
-        let sessions = (0..=10).map(|session| {
+        let sessions = (0..=11).map(|session| {
             wanted
                 .iter()
                 .copied()

@@ -1,4 +1,5 @@
-//! Measures the rows `topics` and `keys`: what many topics and many keyed records cost, and what cleaning returns.
+//! Measures the rows `topics`, `keys` and `delayed`: what many topics, keyed records and delayed messages cost, and what
+//! cleaning returns.
 #![expect(
     clippy::cast_precision_loss,
     reason = "counts and sizes have fewer than 53 bits"
@@ -119,6 +120,33 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Measures the memory of remembered ids, and then that of delayed messages.
+///
+/// The ids come first, and fill the node's table of ids. The ids of the delayed messages then only replace older ids, and add no
+/// memory.
+pub(super) fn ids_and_delayed(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let (mut conn, total) = (leader(bench)?, bench.plan.topics);
+    for (topic, options, what) in [
+        ("ids", "", "remembered id"),
+        ("later", " --delay 86400000", "delayed message"),
+    ] {
+        let before = largest_memory_bytes(bench);
+        send_all(&mut conn, total, |n| {
+            format!("PUBLISH {topic} 1 --id message{n:012}{options}\nx\n")
+        })?;
+        bench.cluster.await_settled()?;
+        let each = (largest_memory_bytes(bench) - before) / total as f64;
+        let name = format!("resident memory for each {what}");
+        bench.note(Figure::new(Row::Delayed, name, each, "B"));
+    }
+    Ok(())
+}
+
+pub(super) fn largest_memory_bytes(bench: &Bench<'_>) -> f64 {
+    let resident = bench.cluster.memory().into_iter().map(|node| node.resident);
+    resident.max().unwrap_or(0) as f64
+}
+
 fn clean(bench: &mut Bench<'_>, kept: u64) -> anyhow::Result<()> {
     let ([full_log, full_index], before_us) = (disk_mb(bench)?, p99_us(bench)?);
     let (mut conn, began) = (leader(bench)?, Instant::now());
@@ -233,12 +261,12 @@ fn costs(bench: &mut Bench<'_>) -> anyhow::Result<Costs> {
         .publish(&load("speed", BODY_BYTES, 256, 1, bench.plan.messages / 4))?
         .per_second();
     let follower = (bench.cluster.await_settled()? + 1) % bench.cluster.nodes().len();
-    let memory = bench.cluster.memory().into_iter().map(|one| one.resident).max();
+    let memory_bytes = largest_memory_bytes(bench);
     bench.cluster.signal(follower, Signal::KILL)?;
     bench.cluster.await_exit(follower)?;
     let restart_s = bench.cluster.time_to_ready(follower)?.as_secs_f64();
     Ok(Costs {
-        memory_bytes: memory.unwrap_or(0) as f64,
+        memory_bytes,
         per_second,
         restart_s,
     })

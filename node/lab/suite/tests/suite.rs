@@ -26,6 +26,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "work",
             "applications",
             "jobs",
+            "delayed",
         ])
         .arg("--dir")
         .arg(folder.path())
@@ -54,7 +55,8 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "keys",
             "work",
             "applications",
-            "jobs"
+            "jobs",
+            "delayed"
         ]
     );
     let met = |name: &str| {
